@@ -17,7 +17,8 @@ from typing import NamedTuple
 import psutil
 
 _PR_SET_CHILD_SUBREAPER = 36  # See prctl(2).
-_SAMPLE_INTERVAL_S = 0.005
+_SAMPLE_INTERVAL_S = 0.01
+_SETTLE_S = 1.5  # A resident may have work left after the other processes have ended.
 _TIMEOUT_S = 120
 
 
@@ -57,16 +58,17 @@ def measure_usage(
     before_s = _read_cpu_seconds(helpers)
     deadline = time.monotonic() + _TIMEOUT_S
     peak_bytes = 0
+    busy_at = time.monotonic()
     with ThreadPoolExecutor(1) as pool:
         outcome = pool.submit(work)
-        while True:
+        while time.monotonic() - busy_at < _SETTLE_S:
             is_done = outcome.done()
             sizes = _read_memory_sizes({*residents} - {*helpers})
             peak_bytes = max(peak_bytes, sum(sizes.values()))
-            if is_done and sizes.keys() <= {*helpers}:
-                break
             assert time.monotonic() < deadline, f"these processes do not end: {[*sizes]}"
             time.sleep(_SAMPLE_INTERVAL_S)
+            if not (is_done and sizes.keys() <= {*helpers}):
+                busy_at = time.monotonic()
         outcome.result()
     for orphan in psutil.Process().children():
         if orphan.pid not in residents:

@@ -11,7 +11,8 @@ is in the section `Args`; see `parameters`. The adapters are `cli.operation_comm
 `mcp.operation_tools` and `web.operation_forms`.
 
 An operation is found by its place. Its module is `operations/NOUN.py`, or any module of the package
-`operations/NOUN/`, in `peer.interfaces` or in an extension. NOUN is its first word.
+`operations/NOUN/`, in `peer.interfaces` or in an extension. NOUN is its first word. A caller
+such as `"turn"` must be spelled out in that module, or the tool is not found.
 '''
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import inspect
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, update_wrapper
 from typing import (
     TYPE_CHECKING,
@@ -284,7 +286,7 @@ def operation(
 def find_operation(words: str) -> Operation[Any, ..., Any] | None:
     """Return the operation of a command, or None. A module named after its verb is tried first."""
     noun, _, verb = words.partition(" ")
-    for module in _list_modules(noun, first=verb.partition(" ")[0]):
+    for module, _ in _list_modules(noun, first=verb.partition(" ")[0]):
         if words not in _operations:
             importlib.import_module(module)
     return _operations.get(words)
@@ -292,20 +294,37 @@ def find_operation(words: str) -> Operation[Any, ..., Any] | None:
 
 def list_operations(noun: str = "") -> list[Operation[Any, ..., Any]]:
     """Import and return the operations of one noun, or of all, sorted by their words."""
-    modules = {importlib.import_module(module).__name__ for module in _list_modules(noun)}
+    modules = {importlib.import_module(module).__name__ for module, _ in _list_modules(noun)}
     return [each for _, each in sorted(_operations.items()) if each.function.__module__ in modules]
 
 
-def _list_modules(noun: str, first: str = "") -> Iterator[str]:
-    """Yield the modules with the operations of a noun, or of all, beginning with the core's."""
+def list_tool_operations(kind: ServerKind) -> list[Operation[Any, ..., Any]]:
+    """Return the operations that have a kind of server among their callers, sorted by their words.
+
+    Importing all operations would add a third to the cost of a turn, so this imports only the
+    modules whose source has the kind as a string literal, other than as the key of a dictionary.
+    """
+    literal = re.compile(rf"""["']{kind}["'](?!:)""".encode())
+    modules = set()
+    for module, path in _list_modules(""):
+        with suppress(FileNotFoundError), open(path, "rb") as file:  # A package may be empty.
+            if literal.search(file.read()):
+                modules.add(importlib.import_module(module).__name__)
+    declared = (each for _, each in sorted(_operations.items()) if kind in each.callers)
+    return [each for each in declared if each.function.__module__ in modules]
+
+
+def _list_modules(noun: str, first: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the name and path of each module of a noun, or of all, beginning with the core's."""
     places = [("peer.interfaces", os.path.dirname(__file__))]
     places += [(each.package, each.get_path("")) for each in list_manifests()]
     for package, directory in places:
         directory = os.path.join(directory, "operations")  # noqa: PLW2901
         for name in (name for name in _list_names(directory) if noun in ("", name)):
             verbs = sorted(_list_names(os.path.join(directory, name)), key=first.__ne__)
-            for suffix in [f".{verb}" for verb in verbs] or [""]:
-                yield f"{package}.operations.{name}{suffix}"
+            for parts in [(name, verb) for verb in verbs] or [(name,)]:
+                path = f"{os.path.join(directory, *parts)}.py"
+                yield ".".join([package, "operations", *parts]), path
 
 
 def _list_names(directory: str) -> list[str]:

@@ -93,14 +93,19 @@ def serve_relays(path: str, handle: ConnectionHandler) -> Iterator[None]:
             os.unlink(path)
 
 
-def _run_relay(path: str) -> None:
-    """Copy stdin to the server and its output to stdout, until the server disconnects."""
+def connect(path: str) -> socket.socket:
+    """Return a connection to the server that has written a file, or raise `OSError`."""
     with open(path, "rb") as file:
         port, token = file.read().split()
-    with socket.socket() as connection:
-        connection.connect((_HOST, int(port)))
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection.sendall(token)
+    connection = socket.create_connection((_HOST, int(port)))
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection.sendall(token)
+    return connection
+
+
+def _run_relay(path: str) -> None:
+    """Copy stdin to the server and its output to stdout, until the server disconnects."""
+    with connect(path) as connection:
         Thread(target=_forward_input, args=(connection,), daemon=True).start()
         while chunk := connection.recv(_CHUNK_BYTES):
             write_output(chunk)

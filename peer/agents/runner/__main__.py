@@ -7,6 +7,7 @@ them does not wait for the scheduler. Nor does the repetition of a failed turn.
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -94,4 +95,6 @@ def _end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
 
 
 if __name__ == "__main__":
+    gc.set_threshold(50_000, 20, 100)  # Imports allocate many objects, but leave little garbage.
     main(sys.argv[1], int(sys.argv[2]), *sys.argv[3:])
+    gc.freeze()  # Skips the final garbage collection.

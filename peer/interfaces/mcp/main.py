@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 from peer.home.caller import TASK_VARIABLE, TURN_VARIABLE, UNREGISTERED, act_for_turn, get_turn_path
 from peer.home.extension_points import ExtensionPoint, list_hooks
-from peer.home.version import python_command
 from peer.interfaces.api.hooks import CommandHooks
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
@@ -121,12 +120,12 @@ def _add_turn_tools(toolbox: Toolbox, turn_folder: str) -> None:
 
 
 @contextmanager
-def serve_turn(turn: RunningTurn) -> Iterator[list[str]]:
+def serve_turn(turn: RunningTurn) -> Iterator[str]:
     """Serve a turn's tools from this process, until the block ends.
 
     Yields:
-        The command that an engine starts as its MCP server. It must run outside the sandbox,
-        because it reads a token from the turn's private directory.
+        The file with the server's address, for `peer.platform.relay`. It lies in the turn's private
+        directory, so a relay must run outside the sandbox.
 
     Raises:
         OSError: The server cannot listen.
@@ -134,7 +133,7 @@ def serve_turn(turn: RunningTurn) -> Iterator[list[str]]:
     server = build_turn_server(Locator(environment=turn.variables), turn.variables[TURN_VARIABLE])
     path = os.path.join(turn.folder, _RELAY_FILE)
     with relay.serve_relays(path, server.serve):
-        yield [*python_command(relay.__name__), path]
+        yield path
 
 
 def _get_server_kind() -> ServerKind:

@@ -9,13 +9,20 @@ from typing import Any
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.mcp.runner import ToolHandler
-from peer.interfaces.operation import IdLine, Operation, Result, ServerKind, Tool, list_operations
+from peer.interfaces.operation import (
+    IdLine,
+    Operation,
+    Result,
+    ServerKind,
+    Tool,
+    list_tool_operations,
+)
 from peer.interfaces.parameters import Parameter
 
 
 def list_operation_handlers(kind: ServerKind) -> list[ToolHandler]:
     """Return a handler for each operation that has a kind of server among its callers."""
-    return [_build_handler(each, kind) for each in list_operations() if kind in each.callers]
+    return [_build_handler(each, kind) for each in list_tool_operations(kind)]
 
 
 def _build_handler(operation: Operation[Any, ..., Any], kind: ServerKind) -> ToolHandler:

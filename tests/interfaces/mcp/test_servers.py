@@ -8,14 +8,15 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.agents.definition.config import AgentConfig
 from peer.home.caller import TASK_VARIABLE
 from peer.home.extension_points import ExtensionPoint
+from peer.home.storage.paths import get_home_root
 from peer.interfaces import operation
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import main
-from peer.interfaces.mcp.toolbox import Toolbox
+from peer.interfaces.operation import ServerKind
 from soma_protocol.errors import UsageError
+from tests.support.turns import Team
 
 TURN_TOOLS = """
     send_message read_message reply share_insight recall rate_insight raise_alert announce_work
@@ -31,12 +32,23 @@ def locator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Locator
         yield Locator(home=str(tmp_path), environment={})
 
 
-def test_turn_gets_the_tools_of_the_core(locator: Locator, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Toolbox, "agent_config", AgentConfig(directory=""))
-    tools = main.build_turn_server(locator, "turn.json").list_tools()
+@pytest.mark.usefixtures("locator")
+def test_turn_gets_the_tools_of_the_core(tmp_path: Path) -> None:
+    team = Team(tmp_path, clerk=lambda turn: "")
+    home = get_home_root(team.network.folder("clerk"))
+    agent = Locator(home=home, name="clerk", environment={})
+    tools = main.build_turn_server(agent, "turn.json").list_tools()
+    team.network.close()
     schemas = {tool["name"]: tool["inputSchema"] for tool in tools}
     assert schemas.keys() == set(TURN_TOOLS.split())
     assert schemas["raise_alert"]["required"] == ["text"]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("kind", ["turn", "session", "task"])
+def test_search_of_the_sources_finds_every_operation_with_a_tool(kind: ServerKind) -> None:
+    expected = [each for each in operation.list_operations() if kind in each.callers]
+    assert operation.list_tool_operations(kind) == expected
 
 
 @pytest.mark.parametrize("attempt", ["", "core@lab/task:1"])

@@ -14,12 +14,11 @@ from threading import Thread
 from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
 from peer.extensions.engines.api.client import ModelClient
 from peer.extensions.engines.api.history import Json, SessionLog
-from peer.extensions.engines.api.tool_server import ToolServer
+from peer.extensions.engines.api.tool_server import open_tool_server
 from peer.extensions.engines.api.tools import ToolProcess, ToolResult, ToolStartError
 from peer.extensions.engines.interface.driver import print_event
 from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.providers import Provider
-from peer.extensions.engines.sandbox.launch import Launch
 from peer.home.caller import RUN_VARIABLES
 from peer.home.secret_files import read_secret
 
@@ -77,8 +76,8 @@ class _Input:
 def _create_tool_process(job: Json) -> ToolProcess:
     names = [*job["inherited"], *RUN_VARIABLES]
     environment = {name: os.environ[name] for name in names if name in os.environ}
-    launch = Launch(job["command"], job["directory"], environment | job["variables"])
-    return ToolProcess(launch, job["names"])
+    environment |= job["variables"]
+    return ToolProcess(job["command"], job["directory"], environment, job["names"])
 
 
 def _run_job(job: Json, stack: ExitStack) -> None:
@@ -91,8 +90,7 @@ def _run_job(job: Json, stack: ExitStack) -> None:
         return
     process = _create_tool_process(job["tools"])
     stack.callback(process.close)
-    server = ToolServer(job["server"])
-    stack.callback(server.close)
+    server = stack.enter_context(open_tool_server(job["server"], job["server_address"]))
     tools = [*process.tools.values(), *server.open_session()]
 
     def call_tool(name: str, arguments: Json) -> ToolResult:

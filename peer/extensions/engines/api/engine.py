@@ -63,6 +63,7 @@ class ApiEngine(DriverEngine):
             "has_hooks": turn.has_hooks,
             "is_task": turn.is_task,
             "server": [*turn.server],
+            "server_address": turn.server_address,
             "budget_micro_usd": turn.budget_micro_usd,
             "tools": {
                 "names": names,

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import json
 import subprocess
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import IO
 
 from peer.extensions.engines.api.tools import Json, Tool, ToolResult, ToolStartError
+from peer.extensions.engines.json_fields import parse_object
 from peer.home.version import VERSION
+from peer.platform import relay
 from peer.platform.process_trees import NO_WINDOW
 
 _PROTOCOL_VERSION = "2025-06-18"
@@ -24,12 +27,11 @@ class _RequestError(Exception):
 
 
 class ToolServer:
-    """A connection to an MCP server on stdin and stdout, which inherits this environment."""
+    """A connection to an MCP server, with one message on each line."""
 
-    def __init__(self, command: Sequence[str]) -> None:
-        self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, creationflags=NO_WINDOW
-        )
+    def __init__(self, replies: IO[bytes], requests: IO[bytes]) -> None:
+        self._replies = replies
+        self._requests = requests
         self._request_id = 0
 
     def open_session(self) -> list[Tool]:
@@ -60,20 +62,12 @@ class ToolServer:
         text = "\n".join(part.get("text", "") for part in result.get("content", ()))
         return ToolResult(text, bool(result.get("isError")))
 
-    def close(self) -> None:
-        """End the server."""
-        with suppress(OSError, subprocess.TimeoutExpired):
-            self._process.communicate(timeout=_EXIT_GRACE_S)
-        self._process.kill()
-        self._process.wait()
-
     def _send_request(self, method: str, params: Json) -> Json:
-        assert self._process.stdout is not None
         self._request_id += 1
         self._write_message({"id": self._request_id, "method": method, "params": params})
-        for line in self._process.stdout:
-            with suppress(ValueError):
-                match json.loads(line):
+        with suppress(OSError):
+            for line in self._replies:
+                match parse_object(line.decode(errors="replace")):
                     case {"id": self._request_id, "result": dict(result)}:
                         return result
                     case {"id": self._request_id | None, "error": {"message": message}}:
@@ -81,9 +75,32 @@ class ToolServer:
         raise _RequestError("the server of the tools has ended")
 
     def _write_message(self, fields: Json) -> None:
-        assert self._process.stdin is not None
         line = json.dumps({"jsonrpc": "2.0", **fields}, ensure_ascii=False)
         with suppress(OSError):  # The missing response reports it.
             # MCP cannot carry the lone surrogates that JSON can.
-            self._process.stdin.write(f"{line}\n".encode(errors="replace"))
-            self._process.stdin.flush()
+            self._requests.write(f"{line}\n".encode(errors="replace"))
+            self._requests.flush()
+
+
+@contextmanager
+def open_tool_server(command: Sequence[str], address: str) -> Iterator[ToolServer]:
+    """Connect to a relay's address if there is one, or else start a server with this environment.
+
+    Raises:
+        OSError: The server cannot be reached or started.
+    """
+    if address:
+        with relay.connect(address) as connection:
+            yield ToolServer(connection.makefile("rb"), connection.makefile("wb"))
+        return
+    pipe = subprocess.PIPE
+    process = subprocess.Popen(command, stdin=pipe, stdout=pipe, creationflags=NO_WINDOW)
+    assert process.stdout is not None
+    assert process.stdin is not None
+    try:
+        yield ToolServer(process.stdout, process.stdin)
+    finally:
+        with suppress(OSError, subprocess.TimeoutExpired):
+            process.communicate(timeout=_EXIT_GRACE_S)
+        process.kill()
+        process.wait()

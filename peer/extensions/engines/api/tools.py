@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import json
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from queue import Empty, Queue
 from threading import Thread
 from typing import IO, Any, Final
 
-from peer.extensions.engines.sandbox.launch import Launch
 from peer.platform.workspace_tools import FILE_TIMEOUT_S, MAX_OUTPUT_CHARS
 from soma_protocol.records import record
 
@@ -127,9 +126,17 @@ def _get_type_name(kind: object) -> str | None:
 class ToolProcess:
     """The process that runs the file and shell tools. It starts with the first call."""
 
-    def __init__(self, launch: Launch, names: Iterable[str]) -> None:
+    def __init__(
+        self,
+        command: Sequence[str],
+        directory: str,
+        environment: Mapping[str, str],
+        names: Iterable[str],
+    ) -> None:
         self.tools = {tool.name: tool for tool in WORKSPACE_TOOLS if tool.name in names}
-        self._launch = launch
+        self._command = command
+        self._directory = directory
+        self._environment = environment
         self._process: subprocess.Popen[bytes] | None = None
         self._lines: Queue[bytes] = Queue()
         self._request_id = 0
@@ -174,9 +181,9 @@ class ToolProcess:
         self.close()
         try:
             self._process = subprocess.Popen(
-                self._launch.command,
-                cwd=self._launch.directory,
-                env=dict(self._launch.environment),
+                self._command,
+                cwd=self._directory,
+                env=dict(self._environment),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,

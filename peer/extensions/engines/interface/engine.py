@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Literal, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
 from peer.extensions.engines.interface.transcript import TranscriptEntry
-from peer.extensions.engines.sandbox.launch import Launch
-from peer.extensions.engines.sandbox.policy import Sandbox, SandboxMode
-from peer.extensions.engines.wire import AccessLevel
 from soma_protocol.records import record
+
+if TYPE_CHECKING:  # A driver imports this module, and should not have to load the sandbox.
+    from peer.extensions.engines.sandbox.launch import Launch
+    from peer.extensions.engines.sandbox.policy import Sandbox, SandboxMode
+    from peer.extensions.engines.wire import AccessLevel
 
 # The errors for which the engine is paused, and which do not count as a failed attempt of the task.
 # An empty string means that the engine has not classified the error.
@@ -33,6 +35,7 @@ class EngineRequest:
         resumed: Whether that session already exists.
         model: The model, or empty for the engine's default.
         server: The command of the MCP server with the task's tools.
+        server_address: If that command is only a relay, its argument for `relay.connect`.
         server_environment: The variables that tell that server which task it serves.
         environment: The variables that the agent's commands may see.
         login: Further variables for the agent's program, which its commands should not see.
@@ -74,6 +77,7 @@ class EngineRequest:
     sandbox_mode: SandboxMode
     sandbox: Sandbox | None
     budget_micro_usd: int
+    server_address: str = ""
     instructions: str = ""
     read_folders: Sequence[str] = ()
     state_directory: str = ""

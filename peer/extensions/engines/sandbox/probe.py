@@ -89,6 +89,12 @@ def find_sandbox_problem(peer: LocalPeer) -> SandboxProblem | None:
     return None
 
 
+def has_passed_probe(peer: LocalPeer) -> bool:
+    """Return whether the present programs and settings have passed the probe, however long ago."""
+    last_success = peer.home.state.get(SANDBOX_PROBE) or ""
+    return not find_missing_programs() and last_success.endswith(_compute_fingerprint(peer))
+
+
 def record_working_sandbox(peer: LocalPeer) -> None:
     """Record an expired success, which heartbeats report although the next task probes again."""
     with peer.home.db.atomic():

@@ -15,8 +15,9 @@ from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnResult
 from peer.extensions.engines.interface.engine import Engine, EngineEvent
 from peer.extensions.engines.interface.error_kinds import classify_message
+from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.sandbox.probe import find_sandbox_problem, has_passed_probe
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets, pause_engine
 from peer.extensions.engines.selection.status import (
@@ -68,10 +69,8 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         )
     ]
     with override_environment({"PATH": os.pathsep.join(search_path)}), ExitStack() as stack:
-        if not config.is_unconfined and (problem := find_sandbox_problem(turn.host)):
-            return _postpone(
-                f"its engine needs a sandbox ({problem.description}); {problem.remedy}"
-            )
+        if not _may_defer_probe(turn) and (obstacle := _check_sandbox(turn)):
+            return obstacle
         instructions = Instructions(config.directory)
         protection = Protection()
         if not config.is_unconfined:
@@ -89,12 +88,32 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         )
         chain = _EngineChain(turn, protection, prompt)
         result = chain.run()
+        has_failed = result.error and not (result.is_stopped or result.is_unavailable)
+        if has_failed and _may_defer_probe(turn):
+            result = _check_sandbox(turn) or result
     remarks = list(
         dict.fromkeys([*chain.remarks, *turn.read_folders.remarks, *instructions.omissions])
     )
     for remark in remarks:
         turn.write_log(f"--- {remark}")
     return replace(result, remarks=tuple(remarks))
+
+
+def _may_defer_probe(turn: RunningTurn) -> bool:
+    """Return whether an old success of the sandbox's probe is enough until the turn fails.
+
+    The built-in engine starts the sandbox only for a file or shell tool, and fails if it cannot.
+    The hourly probe would cost as much as the rest of a simple turn.
+    """
+    names = {parse_engine(entry).engine for entry in turn.config.engines}
+    return names <= list_providers(turn.host.settings).keys() and has_passed_probe(turn.host)
+
+
+def _check_sandbox(turn: RunningTurn) -> TurnResult | None:
+    """Return a result that postpones the turn if it needs a sandbox, and that does not work."""
+    if not turn.config.is_unconfined and (problem := find_sandbox_problem(turn.host)):
+        return _postpone(f"its engine needs a sandbox ({problem.description}); {problem.remedy}")
+    return None
 
 
 def _postpone(error: str, retry_at_ms: int = 0) -> TurnResult:

@@ -30,6 +30,7 @@ from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line
+from peer.home.version import python_command
 from peer.interfaces.mcp.main import serve_turn
 from peer.platform.deletion import delete_tree
 from peer.platform.process_trees import tie_process_tree
@@ -104,7 +105,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._sandbox = sandbox
         self._budget_micro_usd = compute_remaining_budget(turn.peer)
         self._cleanup = ExitStack()
-        self._server: list[str] = []
+        self._server_address = ""
         self._interruption: TurnResult | None = None
         self._saved_usage: tuple[str, int, int] | None = None
         self._saved_session_id = ""
@@ -126,7 +127,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         make_private_folder(self._directory)
         with self._cleanup:
             self._cleanup.callback(delete_tree, os.path.join(self._directory, AGENT_LOGIN))
-            self._server = self._cleanup.enter_context(serve_turn(self._turn))
+            self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
             text = self._format_prompt()
             return self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
 
@@ -165,7 +166,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             resumed=self.is_resumed,
             model=self._candidate.model,
             tools=tools,
-            server=self._server,
+            server=[*python_command("peer.platform.relay"), self._server_address],
+            server_address=self._server_address,
             server_environment=turn.variables,
             environment=environment,
             login=login,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.wire.tasks import TaskKind
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
@@ -35,6 +34,8 @@ def add_task(
     kind: report if it changes no file, as in a review. attach: files of your directory to read.
     risky: true if it could do lasting harm, so that a person must approve it first.
     """
+    from peer.extensions.tasks.turns import tasks  # Most turns add no task.
+
     task_id = tasks.add_task(
         open_turn(peer).peer.local,
         text,

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
-from peer.extensions.engines.sandbox.launch import Launch
 from peer.home.version import python_command
 from peer.platform import workspace_tools
 from peer.platform.processes import is_process_running
@@ -36,7 +35,7 @@ def tools(request: pytest.FixtureRequest, work: Path) -> Iterator[ToolProcess]:
     if request.param == "guarded":
         program = python_command("peer.extensions.engines.api.guarded_tools")
         command = [*program, str(work), str(work.parent / "inputs")]
-    with closing(ToolProcess(Launch(command, str(work), os.environ), NAMES)) as process:
+    with closing(ToolProcess(command, str(work), os.environ, NAMES)) as process:
         yield process
 
 
@@ -125,6 +124,6 @@ def test_tools_start_again_after_a_command_has_killed_them(tools: ToolProcess) -
 
 
 def test_failure_to_start_is_raised_with_the_programs_output(work: Path) -> None:
-    tools = ToolProcess(Launch(["sh", "-c", "echo Q7 >&2"], str(work), os.environ), NAMES)
+    tools = ToolProcess(["sh", "-c", "echo Q7 >&2"], str(work), os.environ, NAMES)
     with pytest.raises(ToolStartError, match="Q7"):
         tools.call_tool("list_files", {})
