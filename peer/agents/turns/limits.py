@@ -29,8 +29,11 @@ def compute_daily_cost(peer: LocalPeer) -> int:
     """Return the cost of the agent's turns and delegated work in 24 hours, in micro-USD."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     turns = peer.home[TurnStore].list_turns_since(since_ms)
-    delegated = (hooks.compute_delegated_cost(peer, since_ms) for hooks in list_hooks(TurnHooks))
-    return sum(turn.micro_usd for turn in turns) + sum(delegated)
+    return sum(turn.micro_usd for turn in turns) + _sum_delegated_cost(peer, since_ms)
+
+
+def _sum_delegated_cost(peer: LocalPeer, since_ms: int) -> int:
+    return sum(hooks.compute_delegated_cost(peer, since_ms) for hooks in list_hooks(TurnHooks))
 
 
 def compute_remaining_budget(peer: LocalPeer) -> int:
@@ -41,11 +44,13 @@ def compute_remaining_budget(peer: LocalPeer) -> int:
 
 def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
     """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
-    now_ms = peer.clock.wall_ms()
-    return [
-        budget.amount - sum_turn_usage(peer, now_ms - budget.window_ms)[resource == "money"]
-        for budget in get_authorization(peer).policy.get_budgets(resource)
-    ]
+    remainders = []
+    for budget in get_authorization(peer).policy.get_budgets(resource):
+        since_ms = peer.clock.wall_ms() - budget.window_ms
+        tokens, micro_usd = sum_turn_usage(peer, since_ms)
+        spent = micro_usd + _sum_delegated_cost(peer, since_ms) if resource == "money" else tokens
+        remainders.append(budget.amount - spent)
+    return remainders
 
 
 def sum_turn_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:

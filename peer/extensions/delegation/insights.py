@@ -95,7 +95,7 @@ def _build_situation(attempt: Attempt) -> Situation | None:
     """Return where a task's agent works and who reads its result, or None to show no insight."""
     peer = attempt.peer
     task = attempt.task
-    if peer.settings[MEMORY].inject == "no" or task.origin.is_public:
+    if peer.settings[MEMORY].inject == "no" or task.origin.withholds_knowledge:
         return None
     readers = list_readers(peer, task)
     scope = build_scope(peer, identify_task_repository(peer, task))

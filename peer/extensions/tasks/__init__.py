@@ -65,6 +65,7 @@ class Extension(Manifest):
     approval_kinds = {
         "generated": "approvals.results:PatternApprovals",
         "hosts": "approvals.access:HostApprovals",
+        "lesson": "approvals.lessons:LessonApprovals",
         "permission": "approvals.results:PermissionApprovals",
         "plan": "approvals.results:PlanApprovals",
         "result": "approvals.results:ResultApprovals",

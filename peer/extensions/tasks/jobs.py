@@ -30,10 +30,15 @@ def _sync_tasks(tick: Tick) -> None:
         from peer.extensions.tasks.lifecycle.lease_expiry import expire_leases
         from peer.extensions.tasks.replication import failover, takeover
         from peer.extensions.tasks.storage.lessons import LessonStore
+        from peer.extensions.tasks.storage.store import TaskStore
 
         takeover.check_own_epoch(peer)
         if authorization.may_act:
             holds.review_waiting_tasks(peer)
+        if peer.home[TaskStore].list_unfinished_by_agents():
+            from peer.extensions.tasks.turns.supervision import review_agent_tasks
+
+            review_agent_tasks(peer)
         assignee.record_capacity(peer, may_act=authorization.may_act)
         if authorization.may_act:
             assignee.cancel_unauthorized_tasks(peer)

@@ -124,7 +124,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
             if suffix not in ids and not home[TaskStore].exists(suffix):
                 home.state.delete(family[suffix])
     home.db.write(
-        "DELETE FROM approval WHERE kind IN ('commits', 'finding', 'plan')"
+        "DELETE FROM approval WHERE kind IN ('commits', 'finding', 'lesson', 'plan')"
         " AND subject NOT IN (SELECT id FROM task)"
     )
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)

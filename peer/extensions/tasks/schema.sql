@@ -220,7 +220,8 @@ CREATE TABLE IF NOT EXISTS lesson (
     digest      TEXT,
     -- The address of the pool worker that wrote it, or '' for the local peer.
     worker      TEXT NOT NULL DEFAULT '',
-    needs_merge INTEGER NOT NULL DEFAULT 0,
+    -- Whether it waits for the user to read and approve it.
+    is_held     INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 

@@ -220,7 +220,7 @@ def test_only_a_private_repository_gets_knowledge(
 
 @pytest.mark.integration
 @pytest.mark.usefixtures("unconfined")
-def test_remote_workers_lesson_waits_for_the_merge(squad: RemoteSquad) -> None:
+def test_remote_workers_lesson_waits_for_an_approval(squad: RemoteSquad) -> None:
     """FORGE-55."""
     text = "RUN echo right >price.txt; echo ok; echo LESSON: Prices are in cents. END"
     task = add_task(
@@ -231,6 +231,9 @@ def test_remote_workers_lesson_waits_for_the_merge(squad: RemoteSquad) -> None:
     assert "insight" not in {hit.kind for hit in recall(squad.worker, "cents")}
     squad.shop.command(task, "merged")
     squad.step(squad.coordinator, squad.worker, squad.worker)
+    assert "insight" not in {hit.kind for hit in recall(squad.worker, "cents")}
+    [request] = squad.shop.cli("approve", "--json", "--as", "librarian").json
+    squad.shop.cli("approve", request["id"], "--as", "librarian")
     assert "insight" in {hit.kind for hit in recall(squad.worker, "cents")}
 
 

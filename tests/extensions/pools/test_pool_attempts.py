@@ -55,10 +55,10 @@ def start_worker(squad: RemoteSquad) -> Iterator[StartWorker]:
         yield start
 
 
-def test_worker_gets_visible_insights_and_its_lesson_follows_the_merge(
+def test_worker_gets_visible_insights_and_its_lesson_needs_an_approval(
     squad: RemoteSquad, start_worker: StartWorker
 ) -> None:
-    """POOL-23, POOL-24, PROMPT-1."""
+    """POOL-23, POOL-24, LESSON-5, PROMPT-1."""
     squad.shop.cli("squad", "add", "ops", "scout")
     squad.shop.cli("charter", "value", "add", "consent", "Never buy lists.")
     worker = start_worker()
@@ -76,6 +76,11 @@ def test_worker_gets_visible_insights_and_its_lesson_follows_the_merge(
     assert ("@dev-team" in prompt, "ops-team" in prompt) == (True, False)
     assert "consent:Neverbuylists." in "".join(prompt.split())
     squad.step(squad.submitter, squad.coordinator, squad.coordinator, squad.submitter)
+    assert not _list_lesson_authors(squad.submitter), "the merge has not shown the lesson"
+    [request] = squad.shop.cli("approve", "--json", "--as", "scout").json
+    assert request["text"] == LESSON
+    squad.shop.cli("approve", request["id"], "--as", "scout")
+    squad.step(squad.coordinator, squad.submitter)
     assert _list_lesson_authors(squad.submitter) == [squad.coordinator.address]
     [hit] = [hit for hit in recall(squad.submitter, "damp valves") if not hit.private]
     assert hit.sender == f"{worker.name} via {squad.coordinator.name}"

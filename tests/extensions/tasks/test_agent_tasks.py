@@ -26,12 +26,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.tools import task_tools, turn_tools
+from peer.extensions.tasks.tools import turn_tools
 from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller
+from peer.home.caller import TURN_VARIABLE
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.agents import list_agent_items
 from peer.membership.stewards.charter_toml import CharterDraft
@@ -266,14 +266,14 @@ def test_charter_applies_to_the_agents_tasks(team: Team, scope, verdict, states)
 
 
 @pytest.mark.costly
-def test_tasks_and_subtasks_spend_the_daily_budget(team: Team) -> None:
+def test_tasks_spend_the_daily_budget(team: Team) -> None:
     add(team, "Count the invoices")
     assert isinstance(add(team, "Paint the fence", budget=2.6), UsageError), "half is reserved"
     host = team[OWNER]
     [task] = list_tasks(team)
     assert task.options.budget == 2_500_000
     charge(host, task, 2_000_000)
-    charge(host, add_internal_task(host, "Sort them first", parent=task), 3_000_000)
+    charge(host, task, 3_000_000)
     charge(host, add_internal_task(host, "The user's own task"), 1_000_000)
     local_run = homes.start_run(host, task, "api", team.clock.wall_ms())
     homes.set_run_usage(host, local_run, 1, 100_000)  # An estimate.
@@ -409,20 +409,6 @@ def test_simulated_agent_cannot_add_a_task() -> None:
 
     scenario = Scenario(agents=[AgentGroup("a", inspect)], messages=[OwnerMessage("a", "Go.")])
     assert [turn.summary for turn in simulate(scenario).turns] == ["Refused."]
-
-
-@pytest.mark.costly
-def test_messages_of_a_task_continue_the_chain_of_its_turn(make_team) -> None:
-    """CAUSE-4."""
-    team = make_team(planner=lambda turn: add_task(turn, "Write to planner.", method="noop"))
-    team.api().send("planner", "Start.")
-    team.run()
-    [task] = homes.list_tasks(team[OWNER], *OPEN_STATES)
-    host: Peer = team.api()
-    host.caller = Caller(UNREGISTERED, task=task_tools._describe_calling_task(host.local, task))
-    host.send("planner", "Again.")
-    team.run()
-    assert [turn.depth for turn in team.list_turns("planner")] == [1, 2]
 
 
 def test_agent_offers_to_run_no_task(team: Team) -> None:

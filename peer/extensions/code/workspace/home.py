@@ -7,8 +7,11 @@ from pathlib import Path
 
 from peer.extensions.code.workspace.checkout import Checkout
 from peer.extensions.engines.sandbox.policy import SandboxAdditions
+from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.repository.network_access import get_approved_access
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.turns.task_records import list_hidden_directories
 from peer.home.local_peer import LocalPeer
 from peer.platform.deletion import make_accessible
 
@@ -38,6 +41,13 @@ def prepare_additions(peer: LocalPeer, queue: MergeQueue, checkout: Checkout) ->
     """Create a checkout's HOME, and return it with the hosts and ports that are approved."""
     prepare_home(checkout.home)
     hosts, ports = get_approved_access(peer, queue)
+    # Any checkout of the queue may have the code of an agent's task.
+    tasks = peer.home[TaskStore].list_by_queue(queue.id)
+    unmerged = [task for task in tasks if not task.is_finished or has_unmerged_commits(task)]
     return SandboxAdditions(
-        home=checkout.home, hosts=tuple(hosts), ports=tuple(ports), clone=queue.path
+        home=checkout.home,
+        hosts=tuple(hosts),
+        ports=tuple(ports),
+        clone=queue.path,
+        private=list_hidden_directories(peer, unmerged),
     )

@@ -43,7 +43,7 @@ def add_tools(toolbox: Toolbox) -> None:
     owner = toolbox.runner.get_peer().local
     assert toolbox.runner.calling_task is not None
     task = owner.home[TaskStore].get(toolbox.runner.calling_task.id)
-    if task.origin.is_public:  # The agent could publish the team's knowledge (FORGE-54).
+    if task.origin.withholds_knowledge:  # FORGE-54, TEAM-80.
         return
     toolbox.add(TaskSearch(task.id).recall)
     if get_access_level(owner, task) != "own":

@@ -34,7 +34,7 @@ from peer.extensions.tasks.lifecycle import (
 )
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
-from peer.extensions.tasks.policy.provenance import list_task_parties
+from peer.extensions.tasks.policy.provenance import has_doubtful_predecessor, list_task_parties
 from peer.extensions.tasks.policy.succession import find_acting_coordinator
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -69,6 +69,7 @@ from peer.trust.policy import Action, is_allowed
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 from soma_registry.batch import get_batching
 
 # The rest of a message is for the task's notes, its context and its result.
@@ -455,5 +456,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     run_id = store.start_run(task, worker, "", find_epoch(peer, worker), now_ms)
     if is_pool_worker(worker):
         peer.home[SpendingStore].mark_pool_run(run_id)
+    elif has_doubtful_predecessor(peer, task):  # The worker is not told who wrote those results.
+        store.update(task.row_id, origin=replace(task.origin, no_lesson=True))
     peer.home[TaskSyncStore].subscribe(task.row_id, worker)
     return True

@@ -2,14 +2,16 @@
 
 1. An agent submits a lesson with its result, and `transitions.finish_attempt` stores it on the
    worker.
-2. The coordinator accepts the result: it passes its checks and reviews, and its commits land. A
-   task with text from a forge must also be merged.
+2. The coordinator accepts the result: it passes its checks and reviews, and its commits land.
 3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
 
 The insight is restricted to the peers of the user who submitted the task (READER-1).
 
-The coordinator does this for a pool worker, and names it as the writer. Readers could not trust a
-short-lived contributor, so the user's merge vouches for it instead (POOL-24).
+The coordinator does this for a pool worker, and names it as the writer (POOL-24).
+
+A lesson that a pool worker, a former member or text from a forge could have dictated is held until
+the user approves exactly its text (LESSON-5). A merge vouches for nothing, because it shows no
+lesson. Only a machine of the submitter can ask that user, so any other drops such a lesson.
 
 The user can still reject or cancel a result that has landed, until it is merged. Its lesson is then
 retracted.
@@ -28,7 +30,11 @@ from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
 )
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
-from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
+from peer.extensions.tasks.policy.provenance import (
+    find_lesson_owner,
+    list_readers,
+    list_source_tasks,
+)
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
@@ -38,9 +44,12 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
+from peer.trust.approvals.kinds import build_request
+from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
 from peer.trust.policy import (
+    OWNERS,
     Action,
     Party,
     Verdict,
@@ -52,6 +61,7 @@ from peer.trust.policy import (
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.messages import Insight, Restriction
+from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
 from soma_registry.batch import get_batching
 
@@ -92,20 +102,32 @@ def settle_lessons(peer: LocalPeer) -> list[str]:
     return problems
 
 
+def build_lesson_request(peer: LocalPeer, task: Task, lesson: Lesson) -> Approval:
+    """Return the request to the user that covers exactly one text of a task's lesson."""
+    summary = f"task {task.id[:8]} has a lesson for your sessions and agents"
+    request = build_request(peer, "lesson", task.id, summary, lesson.text)
+    source = "a pool worker wrote it" if lesson.worker else "untrusted text may have dictated it"
+    return replace(request, notes=(f"{source}; approve it only if they should follow it",))
+
+
 def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     if derive_evidence(task) in ("flaky", "tests_changed"):
         peer.home[LessonStore].delete(lesson)  # It could teach other agents to get around a check.
         return
-    sources = _list_source_tasks(peer, task)
+    sources = list_source_tasks(peer, task)
     contributors = _list_contributors(peer, sources)
     party_by_address = {address: classify(peer, address) for address in contributors}
-    verdict = decide(Action.PUBLISH_LESSON, {*task.origin.parties, *party_by_address.values()})
+    parties = {party for source in sources for party in source.origin.parties}
+    verdict = decide(Action.PUBLISH_LESSON, {*parties, *party_by_address.values()})
     if verdict == Verdict.DENY:
         raise HumanNeededError("a muted peer has influenced it")
-    if verdict == Verdict.ASK and not task.code.merged:
-        peer.home[LessonStore].defer_until_merged(lesson)
-        return
-    # The merge has vouched for pool workers. One whose token was cancelled is no such party.
+    if verdict == Verdict.ASK:
+        if classify(peer, find_lesson_owner(peer, task)) not in OWNERS:
+            raise HumanNeededError("it needs the approval of a user who does not own this machine")
+        if build_lesson_request(peer, task, lesson).state != "approved":
+            peer.home[LessonStore].set_held(lesson, is_held=True)
+            return
+    # The user has vouched for pool workers. One whose token was cancelled is no such party.
     contributors = tuple(
         address for address, party in party_by_address.items() if party != Party.POOL_WORKER
     )
@@ -159,20 +181,6 @@ def _find_squad(peer: LocalPeer, task: Task) -> str | None:
     """Return the squad to which a task, or the nearest task that added it, was submitted."""
     squads = (ancestor.options.squad for ancestor in peer.home[TaskStore].list_ancestry(task))
     return next((squad for squad in squads if squad and not is_owner_squad(peer, squad)), None)
-
-
-def _list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:
-    """Return a task and the stored tasks whose results lead to it, at any depth."""
-    store = peer.home[TaskStore]
-    sources = {task.row_id: task}
-    pending = [task]
-    while pending:
-        current = pending.pop()
-        for source in (*store.list_dependencies(current), *store.list_subtasks(current)):
-            if source.row_id not in sources:
-                sources[source.row_id] = source
-                pending.append(source)
-    return list(sources.values())
 
 
 def _list_recalled_insights(peer: LocalPeer, tasks: list[Task]) -> list[KnowledgeNode]:

@@ -61,7 +61,9 @@ def collect_context_files(peer: LocalPeer, task: Task) -> dict[str, str]:
 
 def format_charter(peer: LocalPeer, task: Task) -> str:
     """Return a line for each value and goal that binds a task's submitter or the local peer."""
-    addresses = (task.submitter or peer.address, peer.address)
+    addresses = [task.submitter or peer.address, peer.address]
+    if task.origin.turn_agent:
+        addresses = [peer.full_address(task.origin.turn_agent)]
     policies = [get_policy_for(peer, address) for address in addresses]
     lines = [f"Value - {value}" for policy in policies for value in policy.values]
     lines += [f"Goal - {goal.id}: {goal.text}" for policy in policies for goal in policy.goals]

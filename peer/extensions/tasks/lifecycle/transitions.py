@@ -15,6 +15,7 @@ from typing import Unpack
 
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.budgets import limits
+from peer.extensions.tasks.git.message_text import remove_invisible
 from peer.extensions.tasks.lifecycle import kept_work, merge_state
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
@@ -174,7 +175,8 @@ def _keep_lesson(peer: LocalPeer, task: Task, metadata: ResultMetadata) -> None:
     is_publisher = is_pool_worker(worker) if worker else not is_pool_worker(peer.name)
     if not (task.leaves_lesson and is_publisher):
         return
-    text = one_line(open_detector(peer, task).mask(metadata.learned or ""), MAX_LESSON_CHARS)
+    visible = remove_invisible(metadata.learned or "")  # A person may have to judge all of it.
+    text = one_line(open_detector(peer, task).mask(visible), MAX_LESSON_CHARS)
     # An agent that has only resolved a conflict does not repeat its lesson.
     if not text and (task.attempt - 1, worker, "conflict") in peer.home[TaskStore].list_attempts(
         task

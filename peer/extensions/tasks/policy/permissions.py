@@ -112,7 +112,7 @@ def authorize_task(
             raise HumanNeededError("a task cannot request a plan; do the work in this task")
         if get_access_level(peer, parent) != "own":
             raise HumanNeededError(
-                "a task that involves another peer or a forge cannot add subtasks"
+                "a task that involves an agent, another peer or a forge cannot add subtasks"
             )
         if parent.depth >= MAX_SUBTASK_DEPTH:
             raise HumanNeededError(
@@ -333,6 +333,8 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     """
     if task.is_auxiliary:  # Otherwise, its agent could land changes through a subtask.
         return "folder"
+    if task.origin.forbids(Action.ACT_AS_PEER):
+        return "folder"
     squads = set() if task.origin.by_agent else {*peer.settings[WORK].trusted_squads.split()}
     addresses = list_involved_peers(peer, task)
     parties = task.origin.parties | {classify_for_tasks(peer, address) for address in addresses}
@@ -444,5 +446,5 @@ def check_calling_task(peer: LocalPeer, attempt_id: str) -> None:
     """Raise `HumanNeededError` if the agent of `TASK:ATTEMPT` is isolated, and gets no commands."""
     if get_access_level(peer, peer.home[TaskStore].get(attempt_id.partition(":")[0])) != "own":
         raise HumanNeededError(
-            "an agent that runs another peer's task cannot read or add tasks and messages"
+            "the task of another peer or of an agent cannot read or add tasks and messages"
         )

@@ -108,6 +108,33 @@ def list_readers(peer: LocalPeer, task: Task) -> set[str]:
     return {address for ancestor in ancestry for address in list_involved_peers(peer, ancestor)}
 
 
+def list_source_tasks(peer: LocalPeer, task: Task) -> list[Task]:
+    """Return a task and the stored tasks whose results lead to it, at any depth."""
+    store = peer.home[TaskStore]
+    sources = {task.row_id: task}
+    pending = [task]
+    while pending:
+        current = pending.pop()
+        for source in (*store.list_dependencies(current), *store.list_subtasks(current)):
+            if source.row_id not in sources:
+                sources[source.row_id] = source
+                pending.append(source)
+    return list(sources.values())
+
+
+def has_doubtful_predecessor(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task gets a result whose authors may not publish a lesson unasked."""
+    parties = {
+        party
+        for source in list_source_tasks(peer, task)[1:]
+        for party in (
+            *source.origin.parties,
+            *(classify(peer, address) for address in list_involved_peers(peer, source)),
+        )
+    }
+    return bool(parties) and not is_allowed(Action.PUBLISH_LESSON, parties)
+
+
 def find_lesson_owner(peer: LocalPeer, task: Task) -> str:
     """Return the full address of the peer that submitted a task, or the first of its ancestors."""
     return peer.home[TaskStore].list_ancestry(task)[-1].submitter or peer.address

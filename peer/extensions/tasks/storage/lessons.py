@@ -12,16 +12,16 @@ _IS_ACCEPTED = (
     "task.state = 'done' AND task.attempt = lesson.attempt AND EXISTS (SELECT 1 FROM task_attempt"
     " WHERE task_attempt.task_row_id = task.row_id AND task_attempt.attempt = task.attempt"
     " AND task_attempt.worker = lesson.worker AND outcome IN ('done', 'landed'))"
-    # Text from a forge could have dictated the lesson, so a person must have merged the result.
-    " AND (json_extract(task.origin, '$.forge') IS NULL AND NOT needs_merge"
-    " OR json_extract(task.code, '$.merged'))"
 )
 # A landed result passes through `merging` and `needs_input` when its branch is rebuilt.
 _IS_TAKEN_BACK = (
     "task.revision >= 0 AND (task.attempt > lesson.attempt"
     " OR task.state NOT IN ('done', 'merging', 'needs_input'))"
 )
-_COLUMNS = "lesson.task_row_id, lesson.attempt, lesson.text, lesson.insight_id, lesson.worker"
+_SELECT = (
+    "SELECT lesson.task_row_id, lesson.attempt, lesson.text, lesson.insight_id, lesson.worker"
+    " FROM lesson CROSS JOIN task ON task.row_id = lesson.task_row_id"
+)
 
 
 class Lesson(NamedTuple):
@@ -57,10 +57,15 @@ class LessonStore(Store):
             worker,
         )
 
-    def defer_until_merged(self, lesson: Lesson) -> None:
-        """Keep a lesson out of `list_due` until the user has merged its task."""
-        sql = "UPDATE lesson SET needs_merge = 1 WHERE task_row_id = ? AND attempt = ?"
-        self._db.write(sql, lesson.task_row_id, lesson.attempt)
+    def set_held(self, lesson: Lesson, *, is_held: bool) -> None:
+        """Move a lesson from `list_due` to `list_held`, or back."""
+        sql = "UPDATE lesson SET is_held = ? WHERE task_row_id = ? AND attempt = ?"
+        self._db.write(sql, is_held, lesson.task_row_id, lesson.attempt)
+
+    def list_held(self) -> list[Lesson]:
+        """Return the lessons of accepted results that wait for the user's approval."""
+        rows = self._db.read(f"{_SELECT} WHERE is_held AND {_IS_ACCEPTED} ORDER BY task_row_id")
+        return [Lesson(*row) for row in rows]
 
     def find_text(self, task_row_id: int, attempt: int) -> str:
         """Return the lesson of an attempt, or "" if it has none."""
@@ -71,8 +76,8 @@ class LessonStore(Store):
     def list_due(self) -> list[Lesson]:
         """Return the published lessons to retract, followed by the unpublished ones to publish."""
         rows = self._db.read(
-            f"SELECT {_COLUMNS} FROM lesson CROSS JOIN task ON task.row_id = lesson.task_row_id"
-            f" WHERE CASE WHEN insight_id IS NULL THEN {_IS_ACCEPTED} ELSE {_IS_TAKEN_BACK} END"
+            f"{_SELECT} WHERE NOT is_held"
+            f" AND CASE WHEN insight_id IS NULL THEN {_IS_ACCEPTED} ELSE {_IS_TAKEN_BACK} END"
             " ORDER BY insight_id IS NULL, lesson.task_row_id"
         )
         return [Lesson(*row) for row in rows]

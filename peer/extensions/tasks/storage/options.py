@@ -93,7 +93,8 @@ class TaskOrigin(SharedOrigin):
     Attributes:
         account: The account of the shell that submitted the task; see
             `peer.home.environment`.
-        turn_agent: The hosted agent whose turn added the task or an ancestor. Its budget pays.
+        turn_agent: The hosted agent whose turn added the task. Its budget pays, and the task only
+            returns a result (TEAM-80).
         approval_reason: Why that agent's task needs a steward's approval, or "" if it does not.
         is_planned: Whether the task comes from a draft that the user accepted.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
@@ -126,6 +127,8 @@ class TaskOrigin(SharedOrigin):
 
     def forbids(self, action: Action) -> bool:
         """Return whether the policy denies an action to those parties, whatever a person says."""
+        if self.turn_agent and action in (Action.USE_PRIVATE_FILES, Action.ACT_AS_PEER):
+            return True  # These are rights of the host, which the agent lacks.
         return decide(action, self.parties) == Verdict.DENY
 
     @property
@@ -142,6 +145,11 @@ class TaskOrigin(SharedOrigin):
     def is_public(self) -> bool:
         """Whether anyone may be able to read the agent's words on a forge."""
         return self.forge is not None and not self.forge.is_private
+
+    @property
+    def withholds_knowledge(self) -> bool:
+        """Whether the task gets no insight, because its readers may not see all of this peer's."""
+        return self.is_public or bool(self.turn_agent)
 
     @property
     def has_daily_budget(self) -> bool:

@@ -31,6 +31,7 @@ LOCAL_PEER: Final = ""  # Stands for the local peer's address as a submitter or 
 # The values of `Task.assignee` other than an address.
 LOCAL_WORKERS: Final = None
 AWAITING_SLOT = -1  # The slot of a running task that the next free worker resumes.
+AGENT_HOLD = "it waits for its agent: "  # The start of the reason of a task that is held so.
 UNASSIGNED: Final = ""
 
 HELD: Final = "held"  # The state of a run whose worker waits for a steward's approval.

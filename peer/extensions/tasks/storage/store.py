@@ -17,6 +17,7 @@ from peer.extensions.tasks.storage.history import TaskHistory
 from peer.extensions.tasks.storage.merge_queues import ARCHIVED, IN_QUEUE, MergeQueueStore
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import (
+    AGENT_HOLD,
     AWAITING_SLOT,
     HELD,
     LOCAL_WORKERS,
@@ -236,6 +237,11 @@ class TaskStore(TaskHistory):
         """Return the tasks that an agent's turns have added, with their subtasks, newest first."""
         return self._select("json_extract(origin, '$.turn_agent') = ? ORDER BY row_id DESC", name)
 
+    def list_unfinished_by_agents(self) -> list[Task]:
+        """Return the unfinished tasks that the turns of any agent have added."""
+        states = "'waiting', 'open', 'running', 'needs_input', 'merging', 'review'"
+        return self._select(f"state IN ({states}) AND json_extract(origin, '$.turn_agent') <> ''")
+
     def list_announceable(self) -> list[Task]:
         """Return the local attempts and the user's unfinished tasks, started ones first."""
         conditions = (
@@ -331,7 +337,8 @@ class TaskStore(TaskHistory):
 
         A task that another peer coordinates counts only while it is assigned to a local worker.
         """
-        states = ("'running'", "'open'", "'merging'", f"'waiting' AND {_UNBLOCKED}")
+        retried = f"'waiting' AND {_UNBLOCKED} AND reason NOT LIKE '{AGENT_HOLD}%'"
+        states = ("'running'", "'open'", "'merging'", retried)
         queries = [
             f"SELECT 1 FROM task WHERE state = {state} AND {_CHANGES_LOCALLY}" for state in states
         ]

@@ -37,7 +37,6 @@ from peer.extensions.tasks.transfer.result_files import (
     collect_result_files,
     locate_working_directory,
 )
-from peer.extensions.tasks.turns.task_records import find_task_depth
 from peer.extensions.tasks.views.task_notes import format_note
 from peer.home.caller import TASK_VARIABLE, CallingTask
 from peer.home.local_peer import LocalPeer
@@ -87,11 +86,7 @@ def add_tools(toolbox: Toolbox) -> None:
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
     ancestry = peer.home[TaskStore].list_ancestry(task)
-    depth = max(
-        peer.home[SessionTaskStore].get_task_depth(relative.id)
-        or find_task_depth(peer, relative.origin.turn_agent, relative.id)
-        for relative in ancestry
-    )
+    depth = max(peer.home[SessionTaskStore].get_task_depth(relative.id) for relative in ancestry)
     return CallingTask(
         identify_task_repository(peer, task),
         depth,

@@ -28,7 +28,7 @@ def add_task(
     attach: tuple[str, ...] = (),
     risky: bool = False,
 ) -> Iterator[str]:
-    """Give long work or a code change to a background agent, which sees only `text`.
+    """Give long work or a code change to a task, which sees only `text` and only returns a result.
 
     repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
     kind: report if it changes no file, as in a review. attach: files of your directory to read.

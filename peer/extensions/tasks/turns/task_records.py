@@ -8,11 +8,18 @@ this module, so it needs only the storage layer.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from peer.agents.turns.store import Cause, TurnStore
+from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.home.agent_facts import find_host_folder, list_agent_folders
+from peer.home.agent_facts import (
+    find_host_folder,
+    get_agent_directory,
+    is_agent_home,
+    list_agent_folders,
+)
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in
 from soma_protocol.errors import NotFoundError
@@ -47,14 +54,27 @@ def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str
     return "" if is_being_added else "does not exist: adding it was interrupted, or it was deleted"
 
 
-def find_task_depth(host: LocalPeer, agent_name: str, task_id: str) -> int:
-    """Return the depth of the turn in which an agent of a host added a task, or 0 if none did."""
-    for folder in list_agent_folders(host.folder) if agent_name else ():
-        if os.path.basename(folder).partition(".")[0] == agent_name:
+def find_agent_folder(host: LocalPeer, name: str) -> str | None:
+    """Return the identity directory of one of a host's agents, or None if it has no such agent."""
+    folders = list_agent_folders(host.folder)
+    return next(
+        (path for path in folders if os.path.basename(path).partition(".")[0] == name), None
+    )
+
+
+def list_hidden_directories(host: LocalPeer, tasks: Iterable[Task]) -> tuple[str, ...]:
+    """Return the agents' directories that the turns which added some tasks could not read.
+
+    Raises:
+        HomeError: An agent's database cannot be read, so its directory is unknown.
+    """
+    authors = {task.origin.turn_agent for task in tasks} - {""}
+    directories = []
+    for folder in list_agent_folders(host.folder) if authors else ():
+        if authors != {os.path.basename(folder).partition(".")[0]}:
             with closing(open_home_in(folder)) as home:
-                cause = home[TurnStore].find_cause("task", task_id)
-            return cause.depth if cause else 0
-    return 0
+                directories += [get_agent_directory(home)] if is_agent_home(home) else []
+    return tuple(directories)
 
 
 def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:

@@ -1,8 +1,12 @@
 """Add an agent's tasks, and describe them for its briefing.
 
 A task is submitted on the agent's host, so that the user handles it like any other. It runs on that
-machine, in the sandbox. Its cause is committed first, so a crash between the two databases leaves a
-cause without a task, which the next turn is told about, and never a task without a cause.
+machine, in the sandbox, with the agent's engines, and only returns a result (TEAM-80). Whatever it
+sent or published would carry the host's signature, and whatever it looked up would be the host's
+knowledge. `supervision` stops it with the agent.
+
+Its cause is committed first, so a crash between the two databases leaves a cause without a task,
+which the next turn is told about, and never a task without a cause.
 
 The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
 that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a
@@ -37,6 +41,7 @@ from peer.extensions.tasks.submission.input_files import read_input_files, refus
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.extensions.tasks.turns.supervision import list_missing_grants
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
@@ -124,8 +129,11 @@ def add_task(
             _refuse_stale(agent, turn, goal)
             _refuse_duplicate(agent, host, turn, text, path)
             _check_counts(agent, host)
+            engines = load_agent_config(agent.home).engines if uses_agent(host, method) else ()
             options = TaskOptions(
                 kind=kind,
+                engine=" ".join(engines),
+                private=True,  # It then leaves no announcement, lesson or rating.
                 repo=path,
                 labels=tuple(goal.split()),
                 budget=_choose_budget(agent, host, budget),
@@ -317,11 +325,16 @@ def _submit(
             "a steward would approve this task without seeing its attachments",
             "put their content into the text",
         )
-    directory = load_agent_config(agent.home).directory
-    refuse_credentials(host, directory, attach)
-    files = read_input_files(agent, directory, attach)
+    config = load_agent_config(agent.home)
+    refuse_credentials(host, config.directory, attach)
+    files = read_input_files(agent, config.directory, attach)
 
     def await_end(task: Task) -> None:
+        if options := list_missing_grants(host, config, task):
+            raise HumanNeededError(
+                "the repository needs network access that you do not have",
+                f"your owner can allow it with `peer agent add {agent.name} {options}`",
+            )
         title = one_line(task.text, _SUMMARY_CHARS)
         with agent.home.transaction():
             record_action(agent, turn, "task", arguments, result=task.id, text=title)

@@ -14,7 +14,6 @@ from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.sandbox.editable import redirect_variables
 from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.extensions.engines.sandbox.policy import (
-    NO_ADDITIONS,
     Sandbox,
     SandboxAdditions,
     SandboxMode,
@@ -39,6 +38,8 @@ from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.extensions.tasks.task_secrets import select_mask
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
+from peer.extensions.tasks.turns.supervision import stop_with_agent
+from peer.extensions.tasks.turns.task_records import list_hidden_directories
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.extensions.tasks.workspace.resources import ResourceMonitor
@@ -245,7 +246,8 @@ class Attempt:
         """Return an outcome if the attempt must stop early, or None if it may continue.
 
         It must stop if the task was cancelled, the peer was halted, or the lease (the time-limited
-        right to run another peer's task) is expiring. It also stops at the limits of this machine.
+        right to run another peer's task) is expiring. It also stops at the limits of this machine,
+        and with the agent that added it.
         """
         current = self.peer.home[TaskStore].get_by_row_id(self.task.row_id)
         if current.state != "running" or not current.continues(self.task) or not current.runs_here:
@@ -263,6 +265,7 @@ class Attempt:
                 # A future retry time declines a remote task, so that it can be reassigned at once.
                 retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.is_replica else 0
                 return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
+            return stop_with_agent(self.peer, self.task)
         return None
 
     def _check_lease(self, elapsed_ms: int) -> str:
@@ -332,7 +335,7 @@ class Attempt:
             self.monitor.inspect_disks()
 
     def _prepare_sandbox_additions(self) -> SandboxAdditions:
-        return NO_ADDITIONS
+        return SandboxAdditions(private=list_hidden_directories(self.peer, [self.task]))
 
     @contextmanager
     def place_git_directory(self, engine: Engine) -> Iterator[None]:

@@ -42,6 +42,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import artifacts
+from peer.extensions.tasks.turns.supervision import stop_with_agent
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
 from peer.extensions.tasks.worker.hooks import AttemptHooks
@@ -171,6 +172,9 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
             return count
         if not permissions.authorize_start(peer, task):
             assign.sync_tasks(peer, [task], in_background=True)
+            continue
+        if stopped := stop_with_agent(peer, task):
+            commit_outcome(peer, task, stopped)
             continue
         if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
             continue

@@ -117,7 +117,8 @@ def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row
     """End an agent's turn for good, or remove one of its reminders.
 
     The turn is the running one, or else the latest that waits for answers or would be repeated.
-    Its sender is told, and its actions so far are not undone. The agent goes on to its other work.
+    Its sender is told and its tasks are cancelled, but its other actions are not undone. The agent
+    goes on to its other work.
 
     ROUTINE is the name of a reminder or routine that the agent has set; see `peer agent show`.
 
@@ -153,7 +154,7 @@ def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[
         entry.text or entry.digest
         for entry in agent.home[JournalStore].list_entries(turn.journal_id)
     ):
-        yield "its actions so far stand, and the work that it has asked of others goes on:"
+        yield "its actions so far stand, and its questions to others stay open:"
         yield f"  peer agent log {agent.name}"
 
 

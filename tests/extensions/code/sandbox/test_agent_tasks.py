@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.extensions.engines.sandbox.support import user_home, wait_for_workers
+from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
 
@@ -20,7 +21,10 @@ def turn(turn):
 """
 
 
-def test_task_is_confined_and_merged_by_the_user(account: PeerCli) -> None:
+def test_task_is_confined_and_merged_by_the_user(
+    account: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TEAM-80."""
     home = user_home(account)
     shop, directory = home / "shop", home / "planner"
     for path in (shop, directory):
@@ -49,3 +53,11 @@ def test_task_is_confined_and_merged_by_the_user(account: PeerCli) -> None:
     account("task", "merge", task["id"])
     assert (shop / "prices.txt").read_text() == "14\n"
     assert not (home / "escaped").exists()
+    address = account("status", "--json").json["peer"]
+    monkeypatch.setenv("PEER_TASK", f"{address}/{task['id']}:1")
+
+    async def check_tools() -> None:
+        async with connect_mcp(account, "") as client:
+            assert await list_tool_names(client) == {"finish", "read_notes", "ask_submitter"}
+
+    run_async(check_tools)
