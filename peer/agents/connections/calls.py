@@ -41,6 +41,7 @@ from peer.agents.connections.states import (
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import (
+    MCP_TRANSPORTS,
     READING_METHODS,
     Call,
     NoReplyError,
@@ -54,7 +55,6 @@ from peer.agents.definition.config import Connection
 from peer.agents.journal.store import JournalStore
 from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
-from peer.home.extension_points import ExtensionPoint
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.text import truncate
@@ -68,7 +68,6 @@ _MAX_JOURNAL_CHARS = 2_000
 _UNAUTHORIZED = 401
 _NO_REPLY = Reply("")
 _REWORDED = "it could repeat an earlier call of this request in other words"
-_TRANSPORTS = ExtensionPoint[Callable[[LocalPeer, LocalPeer, Connection], Transport]]("transports")
 
 TransportOpener = Callable[[Connection], Transport]
 
@@ -94,7 +93,7 @@ def open_transport(agent: LocalPeer, host: LocalPeer, connection: Connection) ->
     """Return the transport of a real connection, or raise `NotSentError` if none is installed."""
     if connection.url:
         return HttpTransport(agent, connection)
-    if open_mcp := _TRANSPORTS.load("mcp"):
+    if open_mcp := MCP_TRANSPORTS.load("mcp"):
         return open_mcp(agent, host, connection)
     raise NotSentError("no installed extension reaches MCP servers", "install `engines`")
 

@@ -6,9 +6,12 @@ retries. Permission, the journal and the masking of secrets are not its concern.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
+from peer.agents.definition.config import Connection
+from peer.home.extension_points import ExtensionPoint
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 READING_METHODS = ("GET", "HEAD")
@@ -68,6 +71,10 @@ class NotSentError(SomaError):
     """The service has certainly not received the call. The hint is the fix, for the owner."""
 
 
+class LoginRequiredError(NotSentError):
+    """The owner has not logged in to a remote MCP server, or that login has expired."""
+
+
 class NoReplyError(SomaError):
     """The service may have received the call, but its reply has not arrived."""
 
@@ -92,3 +99,29 @@ class Transport(Protocol):
 
     def close(self) -> None:
         """End any server."""
+
+
+class LoginPrompt(Protocol):
+    """The way to the owner during a login. No method waits."""
+
+    def show_url(self, name: str, url: str) -> None:
+        """Ask the owner to open the login page of the connection `name`."""
+
+    def poll_address(self) -> str:
+        """Return the next address that the owner has pasted, or ""."""
+
+    def reject_address(self) -> None:
+        """Say that the pasted address is not the end of this login."""
+
+
+class ServerTransport(Transport, Protocol):
+    """The way to an MCP server."""
+
+    def log_in(self, prompt: LoginPrompt) -> None:
+        """Let the owner log in to a connection that `may_log_in`, or raise `SomaError`."""
+
+
+# Under the name `mcp`, a function of the agent, its host and the connection.
+MCP_TRANSPORTS = ExtensionPoint[Callable[[LocalPeer, LocalPeer, Connection], ServerTransport]](
+    "transports"
+)

@@ -72,6 +72,12 @@ class Connection:
         templates = [self.url, self.mcp_url, *(value for _, value in self.headers + self.env)]
         return list(dict.fromkeys(re.findall(SECRET_REFERENCE, " ".join(templates))))
 
+    @property
+    def may_log_in(self) -> bool:
+        """Whether it uses OAuth on demand: it is a remote MCP server, and has no other login."""
+        has_header = any(name.lower() == "authorization" for name, _ in self.headers)
+        return bool(self.mcp_url) and not (has_header or self.secret_keys)
+
 
 @record(kw_only=True)
 class AgentConfig:
@@ -127,6 +133,11 @@ class AgentConfig:
         """Return the keys of the secrets that its connections name and that are not stored."""
         keys = (key for connection in self.connections for key in connection.secret_keys)
         return [key for key in dict.fromkeys(keys) if key not in stored_keys]
+
+    @property
+    def has_sandbox(self) -> bool:
+        """Whether an engine takes its turns in the sandbox. Its MCP servers then have one too."""
+        return bool(self.engines) and not self.is_unconfined
 
     @property
     def reads_linked_insights(self) -> bool:

@@ -126,6 +126,8 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
     for connection in config.connections:
         yield from list_connection_risks(connection)
+        if connection.mcp_command and not config.has_sandbox:
+            yield f"the server {connection.name} runs WITHOUT the sandbox, and can reach any host"
     if config.reads_web and config.engines:
         yield "a web page can mislead it, and it can leak all that it can read to any web site"
     for routine in config.routines:

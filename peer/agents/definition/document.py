@@ -15,6 +15,7 @@ from difflib import get_close_matches
 from itertools import starmap
 from typing import Any
 
+from peer.agents.connections.transport import MCP_TRANSPORTS
 from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig, Connection, Routine
 from peer.agents.definition.connections import (
@@ -149,6 +150,9 @@ class _Document:
             for name in self._runner_keys:
                 self._values.pop(name, None)
         for name, value in options.items():
+            if name in _TABLES:  # They are added to those of the file.
+                self._values[name] = self._values.get(name, {}) | value
+                continue
             with self._locate_errors(name):
                 self._values[name] = self._keys[name].convert_option(value, self._request)
             if self._values[name] == []:
@@ -171,16 +175,17 @@ class _Document:
 
     def _add_new_keys(self, text: str) -> str:
         """Add a line for each new key, which tomlkit would put below a table's comment."""
-        tables = [name for name in _TABLES if name in self._values]
+        known = parse_toml(self.path, self._source)
+        tables = [name for name in _TABLES if name in known]
         if not tables:
             return text
         lines = text.split("\n")
         index = min(find_line(self._source, (name,)) for name in tables) - 1
         while index and lines[index - 1].lstrip()[:1] in ("", "#"):
             index -= 1
-        known = parse_toml(self.path, self._source)
+        new_keys = [key for key in self._values if key not in (*known, *_TABLES)]
         ending = "\r" if "\r\n" in text else ""
-        lines[index:index] = [f'{key} = ""{ending}' for key in self._values if key not in known]
+        lines[index:index] = [f'{key} = ""{ending}' for key in new_keys]
         return "\n".join(lines)
 
     def list_edited_keys(self, config: AgentConfig) -> list[str]:
@@ -197,8 +202,11 @@ class _Document:
             if key.name not in given and getattr(previous, key.field) != getattr(config, key.field)
         ]
         for table in _TABLES:
+            added = self._request.options.get(table, {})
             changed = set(getattr(previous, table)) ^ set(getattr(config, table))
-            names += sorted({f"{table}.{entry.name}" for entry in changed})
+            names += sorted(
+                {f"{table}.{entry.name}" for entry in changed if entry.name not in added}
+            )
         return names
 
     def build_config(self, applied: bytes | None) -> AgentConfig:
@@ -240,6 +248,10 @@ class _Document:
     ) -> None:
         for name in (name for name in table if name not in known):
             with self._locate_errors(*location, name):
+                if not location and name == "mcp":
+                    raise UsageError(
+                        "servers are now connections", "remove it, and add --import-mcp"
+                    )
                 if location and name in self._keys:
                     raise UsageError("this table has no such key", "move it above the first table")
                 choices = get_close_matches(name.lower(), known, 1) or known
@@ -287,7 +299,17 @@ class _Document:
             with self._locate_errors("connections", name, key):
                 _check_type(table[key], annotation, key, example)
                 fields |= parse_connection_key(table, key)
-        return Connection(name=name, **fields)
+        connection = Connection(name=name, **fields)
+        previous = self._request.previous
+        with self._locate_errors("connections", name, "mcp"):
+            if "mcp" in table and not MCP_TRANSPORTS.list_names():
+                raise UsageError(
+                    "no installed extension reaches MCP servers",
+                    "install `engines`, or remove this connection",
+                )
+            if not (previous and connection in previous.connections):
+                paths.check_server_command(connection, self._request.directory)
+        return connection
 
     def _parse_routine(self, name: str, table: dict[str, Any]) -> Routine:
         with self._locate_errors("routines", name):

@@ -16,7 +16,7 @@ from itertools import pairwise
 from pathlib import PurePath
 from typing import NamedTuple
 
-from peer.agents.definition.config import AgentConfig, load_agent_config
+from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
 from peer.home.agent_facts import find_host_folder, is_agent_home
@@ -26,7 +26,7 @@ from peer.home.storage import open_home_in
 from peer.home.storage.paths import get_home_root, get_share_directory, list_identities
 from peer.home.validation import check_utf8
 from peer.platform.drives import is_inside
-from peer.platform.shell import split_script
+from peer.platform.shell import join_posix, split_script
 from soma_protocol.errors import UsageError
 
 _MAX_LINKS = 40  # As in Linux.
@@ -226,12 +226,17 @@ def check_condition(command: str, directory: str) -> None:
             )
 
 
+def check_server_command(connection: Connection, directory: str) -> None:
+    """Raise `UsageError` if a connection's program expects to run in the agent's directory."""
+    check_condition(join_posix(connection.mcp_command), directory)
+
+
 def check_unconfined_paths(
     request: AgentRequest,
     config: AgentConfig,
     locate_errors: Callable[..., AbstractContextManager[None]] = lambda *_: nullcontext(),
 ) -> None:
-    """Raise `UsageError` if a confined engine could change what runs unconfined (HOSTED-4).
+    """Raise `UsageError` if an engine could change what runs outside its sandbox (HOSTED-4).
 
     Args:
         request: The agent, which is compared with itself and with all others of the home.
@@ -253,15 +258,16 @@ def check_unconfined_paths(
 
 def _make_rewrite_error(subject: str, path: str, writer_name: str) -> UsageError:
     return UsageError(
-        f"{subject} uses {path} without a sandbox, and the engine of {writer_name} can write there",
+        f"{subject} uses {path}, which the engine of {writer_name} can change from its sandbox",
         f"keep such files outside the directory of {writer_name}",
     )
 
 
 def _list_unconfined_paths(config: AgentConfig) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Yield the paths that an agent's commands use outside any sandbox, each after its key.
+    """Yield the paths that an agent's commands use outside its sandbox, each after its key.
 
-    These are the scripts of its runner, and all paths that a routine's `when` names.
+    These are the scripts of its runner, and all paths that a routine's `when` or an MCP server
+    names (SERVER-1).
     """
     if config.function:
         yield ("python",), os.path.join(config.directory, config.function.rpartition(":")[0])
@@ -272,6 +278,13 @@ def _list_unconfined_paths(config: AgentConfig) -> Iterator[tuple[tuple[str, ...
     for routine in config.routines:
         for path in _list_named_paths(routine.when):
             yield ("routines", routine.name, "when"), path
+    for connection in config.connections:
+        for path in _list_named_paths(join_posix(connection.mcp_command)):
+            yield ("connections", connection.name, "mcp"), path
+        for _, text in connection.env:
+            for word in _list_spellings(join_posix(text.split(os.pathsep))):
+                if os.path.isabs(word):
+                    yield ("connections", connection.name, "env"), word
 
 
 def can_write(writer: AgentConfig, path: str) -> bool:

@@ -67,8 +67,10 @@ def read_secret(laptop: Machine) -> str | None:
         return load_secret(agent, "SHOP_TOKEN")
 
 
+@pytest.mark.extensions("engines")
 def test_connections_are_shown_stored_and_kept_by_options(laptop: Machine) -> None:
     mail = f'[connections.mail]\n{LOCAL}env = {{ AUTH = "plain" }}\nhosts = ["a.example:993"]\n'
+    mail = mail.replace(" }", ', KEY = "${KEY}" }')  # Without its secret, no server is started.
     shown = apply(laptop, SHOP + mail, code=6)
     for text in ("shop.example.org/api", "SHOP_TOKEN", "POST /notes", "uvx mail-server", ":993"):
         assert text in shown
@@ -81,7 +83,7 @@ def test_connections_are_shown_stored_and_kept_by_options(laptop: Machine) -> No
     assert connections[1] == Connection(
         name="mail",
         mcp_command=("uvx", "mail-server"),
-        env=(("AUTH", "plain"),),
+        env=(("AUTH", "plain"), ("KEY", "${KEY}")),
         hosts=("a.example:993",),
     )
     file.unlink()

@@ -153,7 +153,7 @@ def start_local_server(
     command = list(map(os.path.expanduser, connection.mcp_command))
     with ExitStack() as stack:
         control = ""
-        if config.engines and not config.is_unconfined:
+        if config.has_sandbox:
             sandbox = stack.enter_context(_open_sandbox(host, connection, state, agents))
             launch = _launch_in_sandbox(sandbox, command, variables)
             control = sandbox.control

@@ -18,8 +18,8 @@ from mcp.client.oauth import (
     UserAuth,
 )
 
-from peer.agents.connections.secrets import load_secret, save_secret
-from peer.agents.connections.transport import NotSentError
+from peer.agents.connections.secrets import get_login_key, load_secret, save_secret
+from peer.agents.connections.transport import LoginRequiredError
 from peer.agents.definition.config import Connection
 from peer.home.local_peer import LocalPeer
 
@@ -27,11 +27,11 @@ _STORE_FOLDER = "logins"  # In the agent's identity directory.
 _KEY_BYTES = 32
 
 
-class LoginRequiredError(NotSentError):
-    """The owner has not logged in, or the login has expired.
+class LoginDemandError(LoginRequiredError):
+    """A server's demand for a login.
 
     Attributes:
-        challenge: The server's demand, which may name further scopes.
+        challenge: Its details, which may name the authorization server and scopes.
     """
 
     challenge: Challenge | None = None
@@ -43,7 +43,7 @@ class _LoginStore:
     def __init__(self, agent: LocalPeer, name: str) -> None:
         assert agent.folder is not None
         self._agent = agent
-        self._secret = f"oauth:{name}"
+        self._secret = get_login_key(name)
         self._directory = os.path.join(agent.folder, _STORE_FOLDER, name)
 
     async def get(self, key: StoreKey, /) -> str | None:
@@ -79,9 +79,3 @@ def open_login(agent: LocalPeer, connection: Connection) -> UserAuth:
     """Return the object that adds and refreshes a connection's token. It never asks anyone."""
     app = OAuthApp("peer", store=_LoginStore(agent, connection.name))
     return app.auth(connection.mcp_url, user_id=agent.name)
-
-
-def may_log_in(connection: Connection) -> bool:
-    """Return whether a connection uses OAuth on demand: it is remote, and has no other login."""
-    has_header = any(name.lower() == "authorization" for name, _ in connection.headers)
-    return bool(connection.mcp_url) and not (has_header or connection.secret_keys)

@@ -23,7 +23,7 @@ from mcp.client.streamable_http import streamable_http_client
 from peer.agents.connections.secrets import fill_template, mask_secrets
 from peer.agents.connections.transport import NoReplyError, NotSentError
 from peer.agents.definition.config import Connection
-from peer.extensions.engines.mcp_client.oauth import LoginRequiredError, may_log_in, open_login
+from peer.extensions.engines.mcp_client.oauth import LoginDemandError, open_login
 from peer.extensions.engines.mcp_client.session import CallResult, describe_error, unwrap_error
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import MAX_LINE_BYTES
@@ -142,7 +142,7 @@ class RemoteServer:
             remedy = f"log in with `peer agent secret {agent} {name}`"
             if not isinstance(error, AuthorizationRequiredError):
                 return NotSentError(f"the login to the server does not work ({error})", remedy)
-            demand = LoginRequiredError("the login to the server is missing or has expired", remedy)
+            demand = LoginDemandError("the login to the server is missing or has expired", remedy)
             demand.challenge = error.challenge
             return demand
         if status in _DENIALS and not is_outage:
@@ -163,6 +163,6 @@ class RemoteServer:
         return httpx2.AsyncClient(
             headers=self._headers,
             timeout=_TIMEOUT,
-            auth=open_login(self._agent, connection) if may_log_in(connection) else None,
+            auth=open_login(self._agent, connection) if connection.may_log_in else None,
             event_hooks={"request": [_observe_request], "response": [_observe_response]},
         )

@@ -7,16 +7,18 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from peer.agents.connections.transport import Call, NotSentError, Reply, ToolListing
+from peer.agents.connections.transport import Call, LoginPrompt, NotSentError, Reply, ToolListing
 from peer.agents.definition.config import Connection
 from peer.extensions.engines.mcp_client.local import start_local_server
+from peer.extensions.engines.mcp_client.login import run_login
+from peer.extensions.engines.mcp_client.oauth import LoginDemandError
 from peer.extensions.engines.mcp_client.remote import RemoteServer
 from peer.extensions.engines.mcp_client.session import Server, Session
 from peer.home.local_peer import LocalPeer, open_peer
 
 
 class McpTransport:
-    """The `Transport` of a connection with `mcp_command` or `mcp_url`.
+    """The `ServerTransport` of a connection with `mcp_command` or `mcp_url`.
 
     It starts nothing before its first use. A server that has died, or has forgotten the session, is
     started or reached again before the next call.
@@ -36,6 +38,18 @@ class McpTransport:
         """Call a tool. MCP has no place for the key. See `Transport`."""
         arguments = _parse_arguments(call.data)
         return self._open_session().call_tool(call.method, arguments)
+
+    def log_in(self, prompt: LoginPrompt) -> None:
+        """Let the owner log in, even if an earlier login works. See `ServerTransport`."""
+        challenge = None
+        try:
+            self.connect()
+        except LoginDemandError as demand:
+            challenge = demand.challenge
+        except NotSentError:
+            pass  # A new login may help, or else it fails with its own reason.
+        self.close()
+        run_login(self._agent, self._connection, challenge, prompt)
 
     def close(self) -> None:
         """End the session and any program."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
+from peer.extensions.engines.sandbox.endpoints import can_relay, split_grant
 from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.settings import WORK, check_host_names
@@ -158,13 +159,27 @@ class EngineDefinitionHooks(DefinitionHooks):
                 *(f"local port {port}" for port in config.ports),
             ]
             yield f"let its commands reach {', '.join(targets)}"
+            if any(connection.mcp_command for connection in config.connections):
+                yield (
+                    "run each local MCP server in its own sandbox, which reaches only "
+                    f"{', '.join(['package registries', *host.settings[WORK].hosts.split()])} and "
+                    "the server's `hosts`"
+                )
         for folder in config.read_folders if config.engines else ():
             yield f"let it read, and send to others, every file in {folder}"
 
-    def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterable[str]:
-        """Return the problems with the logins of new engines."""
-        is_new = request.changes(config, "engine", "engines")
-        return list_login_warnings(request.host, config) if is_new else ()
+    def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterator[str]:
+        """Yield the problems with the logins of new engines, and with the ports of servers."""
+        if request.changes(config, "engine", "engines"):
+            yield from list_login_warnings(request.host, config)
+        for connection in config.connections if config.has_sandbox else ():
+            for host, port in map(split_grant, connection.hosts):
+                if port and not can_relay(host, port):
+                    yield (
+                        f"the server {connection.name} reaches port {port} of {host} only if it "
+                        "uses the sandbox's proxy, as HTTP clients do; others need Linux and a "
+                        "host's full name, or else run the server yourself and set `mcp` to its URL"
+                    )
 
     def list_omissions(self, name: str, config: AgentConfig) -> Iterator[str]:
         """Yield the folders and instructions that are left out."""

@@ -21,7 +21,9 @@ from tests.extensions.engines.sandbox.support import skip_probe
 from tests.support.agents import docs_server
 from tests.support.agents.mcp_connections import call_tool, locate_directory, open_transport
 from tests.support.peer_cli import PeerCli
-from tests.support.processes import find_processes, read_arguments
+from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess, find_processes, read_arguments
+from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers import dovecot
 from tests.support.servers.tcp import query_port, serve_tcp
 
@@ -34,7 +36,9 @@ ENGINE = 'engine = "plain"\n'
 @pytest.fixture
 def owner(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     account("config", "set", "engines.plain", "/bin/echo")
-    account.env["PATH"] = f"{locate_directory(account)}/bin:{account.env['PATH']}"
+    scheduler = FakeSchedulerTools(account.base / "tools").environment
+    path = f"{locate_directory(account)}/bin:{scheduler['PATH']}:{account.env['PATH']}"
+    account.env = scheduler | account.env | {"PATH": path}
     skip_probe(account)
     for name, value in account.env.items():
         monkeypatch.setenv(name, value)
@@ -98,6 +102,21 @@ def test_server_never_starts_without_its_sandbox(
     monkeypatch.setattr(local, "find_sandbox_problem", lambda _: SandboxProblem("none", "add one"))
     with open_docs(owner) as transport, pytest.raises(NotSentError, match="add one"):
         transport.connect()
+
+
+@pytest.mark.parametrize("runner", [ENGINE, 'run = "cat"\n'], ids=["sandbox", "none"])
+def test_stubborn_server_ends_when_its_parent_is_killed(owner: PeerCli, runner: str) -> None:
+    """SERVER-1."""
+    name = f"stubborn-{owner.base.name}"
+    command = ["sh", "-c", "trap '' TERM HUP; touch ready; while :; do sleep 1; done", name]
+    with open_transport(owner, "core", f"{runner}[connections.a]\nmcp = {json.dumps(command)}"):
+        pass
+    arguments = owner.build_argv("agent", "add", "clerk", "--yes")
+    with ChildProcess(arguments, env=owner.environment) as process:
+        wait_until((owner.get_peer_dir("clerk") / "servers/a/ready").exists, timeout_s=100)
+        assert find_processes(name)
+        process.kill()
+        wait_until(lambda: not find_processes(name))
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux relays ports")

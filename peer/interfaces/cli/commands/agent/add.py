@@ -25,6 +25,7 @@ from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.mcp_servers import ServerImport, finish_servers
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
@@ -69,6 +70,7 @@ from soma_protocol.errors import NotFoundError
     default=None,
     help="Show it linked clusters' insights  [default: only in the sandbox]",
 )
+@click.option("--import-mcp", is_flag=True, help="Add the servers of DIR/.mcp.json to agent.toml")
 @YES_OPTION
 @passphrase_option
 def add_command(
@@ -76,6 +78,7 @@ def add_command(
     *,
     name: str,
     directory: str | None,
+    import_mcp: bool,
     yes: bool,
     passphrase_file: str | None,
     **given: Any,
@@ -93,13 +96,19 @@ def add_command(
     host = _open_host(invocation, "add agents")
     options = {key: value for key, value in given.items() if value not in (None, ())}
     plan = plan_agent(host, name, directory, options)
+    imported = ServerImport(plan, is_wanted=import_mcp, yes=yes)
+    if imported.chosen:
+        tables = {server.name: server.table for server in imported.chosen}
+        plan = plan_agent(host, name, directory, options | {"connections": tables})
     if plan.config != plan.previous or not plan.is_admitted:
         changes = _describe_plan(host, plan)
-        confirm_changes(changes, _list_plan_risks(plan), yes=yes, default=True, width=80)
+        risks = [*imported.list_risks(), *_list_plan_risks(plan)]
+        confirm_changes(changes, risks, yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
-    warnings = list(added.warnings)
+    servers = finish_servers(host, plan, imported, yes=yes)
+    warnings = [*added.warnings, *imported.list_warnings()]
     for hooks in list_hooks(DefinitionHooks):
         warnings += hooks.list_warnings(plan.config, plan.request)
         warnings += hooks.list_omissions(name, plan.config)
@@ -113,6 +122,7 @@ def add_command(
         "reads_linked_insights": plan.config.reads_linked_insights,
         "changed": plan.config != plan.previous or not plan.is_admitted,
         "missing_secrets": missing_keys,
+        "servers": servers,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
         "created_files": added.created_files,

@@ -8,15 +8,18 @@ from contextlib import closing
 
 import click
 
-from peer.agents.connections.secrets import delete_secret, save_secret
-from peer.agents.definition.config import SECRET_KEY, load_agent_config
+from peer.agents.connections.secrets import delete_secret, get_login_key, save_secret
+from peer.agents.definition.config import SECRET_KEY, Connection, load_agent_config
 from peer.agents.status import open_local_agents
 from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import load_connection_secrets
 from peer.home.secrets import MIN_DISTINCT_CHARS
 from peer.home.storage.paths import expand_user_path
 from peer.home.validation import check_utf8
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.mcp_servers import log_in
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from peer.platform.encoding import decode_text
@@ -33,6 +36,7 @@ _MAX_FILE_BYTES = 16 * 1024
         "peer agent secret clerk SHOP_TOKEN",
         "peer agent secret clerk SHOP_TOKEN --file ~/token.txt",
         "peer agent secret clerk SHOP_TOKEN --delete",
+        "peer agent secret clerk tracker",
     ],
 )
 @click.argument("name")
@@ -48,10 +52,10 @@ def secret_command(
 
     You are asked for the value, which is not shown. It stays on this machine, and is masked in the
     replies that the agent gets. Repeat the command to replace it.
+
+    If KEY is the name of a connection to a remote MCP server, you log in to that server instead.
     """
     name = parse_name(name)
-    if not re.fullmatch(SECRET_KEY, key):
-        raise UsageError("the key is invalid", "give only its name, such as SHOP_TOKEN")
     if delete and file is not None:
         raise UsageError("--delete and --file cannot be combined", "use only one")
     host = invocation.open_context()
@@ -60,15 +64,41 @@ def secret_command(
     with closing(agent.home):
         connections = load_agent_config(agent.home).connections
         users = [connection.name for connection in connections if key in connection.secret_keys]
-        if not delete:
+        server = next((each for each in connections if each.name == key and each.may_log_in), None)
+        is_login = server is not None and not users
+        if server and is_login:
+            _change_login(agent, host, server, file, delete=delete)
+            users = [key]
+        elif not re.fullmatch(SECRET_KEY, key):
+            raise UsageError("the key is invalid", "give only its name, such as SHOP_TOKEN")
+        elif not delete:
             value = _read_value(key, file)
             save_secret(agent, key, value)
             _warn(name, key, value, users)
         elif not delete_secret(agent, key):
             raise NotFoundError(f"{name} has no secret {key}", f"see `peer agent show {name}`")
     state = "deleted" if delete else "stored"
+    subject = f"the login to {key} for" if is_login else f"{key} of"
     result = {"name": name, "key": key, "stored": not delete, "connections": users}
-    output.print_committed(invocation, result, lambda: [f"{key} of {output.bold(name)} is {state}"])
+    output.print_committed(
+        invocation, result, lambda: [f"{subject} {output.bold(name)} is {state}"]
+    )
+
+
+def _change_login(
+    agent: LocalPeer, host: LocalPeer, server: Connection, path: str | None, *, delete: bool
+) -> None:
+    if path is not None:
+        raise UsageError(f"{server.name} is a connection, whose login needs no file", "omit --file")
+    if not delete:
+        log_in(agent, host, server)
+        return
+    prefix = f"{get_login_key(server.name)}:"
+    keys = [key for key in load_connection_secrets(agent.folder) if f"{key}:".startswith(prefix)]
+    if not keys:
+        raise NotFoundError(f"{agent.name} has no login to {server.name}")
+    for key in sorted(keys):
+        delete_secret(agent, key)
 
 
 def _read_value(key: str, path: str | None) -> str:

@@ -1,0 +1,213 @@
+"""The part of MCP servers in `peer agent add` and `secret`: import them, try them, and log in."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from queue import Empty, SimpleQueue
+from threading import Thread
+
+import click
+
+from peer.agents.connections.approvals import clear_problem
+from peer.agents.connections.permissions import matches_pattern
+from peer.agents.connections.secrets import mask_secrets, save_secret
+from peer.agents.connections.transport import (
+    MCP_TRANSPORTS,
+    Call,
+    LoginRequiredError,
+    Tool,
+    ToolListing,
+)
+from peer.agents.definition.config import Connection
+from peer.agents.definition.directory import DEFINITION_FILE
+from peer.agents.definition.mcp_file import MCP_FILE, ImportedServer, read_servers
+from peer.agents.hosting import AgentPlan, open_agent
+from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import load_connection_secrets
+from peer.home.text import format_count
+from peer.interfaces.formatting import output
+from peer.platform.terminal import is_terminal
+from peer.platform.web import open_browser
+from soma_protocol.errors import SomaError, UsageError
+
+_PLAIN_TOOL_NAME = r"[A-Za-z0-9_./-]{1,128}"  # A server must not get a wildcard into `allow`.
+
+
+class ServerImport:
+    """The servers of an agent's `.mcp.json`, and the user's decision about them.
+
+    Attributes:
+        chosen: The servers that become connections.
+    """
+
+    def __init__(self, plan: AgentPlan, *, is_wanted: bool, yes: bool) -> None:
+        """Read the file, and ask about a new agent's. `--yes` alone imports nothing (SERVER-5).
+
+        Raises:
+            UsageError: An import is wanted, and the file is invalid or has no server.
+        """
+        self._plan = plan
+        self._servers: list[ImportedServer] = []
+        try:
+            self._servers = read_servers(plan.request, plan.config)
+        except UsageError:
+            if is_wanted:
+                raise
+        if is_wanted and not self._servers:
+            raise UsageError(f"{plan.config.directory} has no {MCP_FILE} with servers")
+        known = {connection.name for connection in plan.config.connections}
+        self._new = [server for server in self._servers if server.name not in known]
+        usable = [server for server in self._new if not server.problem]
+        may_ask = plan.previous is None and not yes and is_terminal(sys.stdin)
+        if usable and may_ask and not is_wanted and MCP_TRANSPORTS.list_names():
+            names = ", ".join(server.name for server in usable)
+            is_wanted = click.confirm(f"Import {names} from {MCP_FILE}?", err=True)
+        self._is_wanted = is_wanted
+        self.chosen = usable if is_wanted else []
+
+    def list_risks(self) -> Iterator[str]:
+        """Yield the warning that belongs beside the description of the chosen servers."""
+        if self.chosen:
+            names = ", ".join(server.name for server in self.chosen)
+            yield f"{MCP_FILE} is the source of {names}; continue only if you trust that file"
+
+    def save_secrets(self, agent: LocalPeer) -> None:
+        """Store the credentials that the file has for the chosen servers."""
+        for server in self.chosen:
+            for key, value in server.secrets.items():
+                save_secret(agent, key, value)
+
+    def list_warnings(self) -> Iterator[str]:
+        """Yield the servers that are left out, and those whose credentials the agent can read."""
+        name = self._plan.name
+        if self._is_wanted:
+            for server in (server for server in self._new if server.problem):
+                yield f"{server.name} in {MCP_FILE} is not imported: {server.problem}"
+        elif self._new:
+            names = ", ".join(server.name for server in self._new)
+            yield (
+                f"{name} does not get {names} from {MCP_FILE}; to import them, run "
+                f"`peer agent add {name} --import-mcp`"
+            )
+        if exposed := ", ".join(server.name for server in self._servers if server.secrets):
+            yield (
+                f"{name} can read {MCP_FILE}, which seems to hold a secret of {exposed}; move that "
+                f"file out of its directory"
+            )
+
+
+def finish_servers(
+    host: LocalPeer, plan: AgentPlan, imported: ServerImport, *, yes: bool
+) -> dict[str, dict[str, object]]:
+    """Store imported secrets, try each MCP server of a stored agent, and print what is found.
+
+    Returns:
+        By connection, its `error` or "", and the `read_only_tools` that `allow` does not cover.
+    """
+    servers = [connection for connection in plan.config.connections if not connection.url]
+    if not servers:
+        return {}
+    reports: dict[str, dict[str, object]] = {}
+    prompt = TerminalLogin() if not yes and is_terminal(sys.stdin) else None
+    agent = open_agent(host, plan.folder)
+    with closing(agent.home):
+        imported.save_secrets(agent)
+        stored = load_connection_secrets(agent.folder).keys()
+        for server in (server for server in servers if stored >= set(server.secret_keys)):
+            output.print_note(f"connecting to {server.name} ...")
+            try:
+                tools = _connect(agent, host, server, prompt).tools
+            except SomaError as error:
+                text = mask_secrets(agent, str(error))
+                output.print_warning(f"{server.name} does not work: {text}")
+                reports[server.name] = {"error": text, "read_only_tools": []}
+            else:
+                clear_problem(agent, server.name)
+                names = _suggest_tools(agent, server, tools)
+                reports[server.name] = {"error": "", "read_only_tools": names}
+    return reports
+
+
+def _connect(
+    agent: LocalPeer, host: LocalPeer, server: Connection, prompt: TerminalLogin | None
+) -> ToolListing:
+    create_transport = MCP_TRANSPORTS.load("mcp")
+    assert create_transport is not None  # The definition has been checked.
+    with closing(create_transport(agent, host, server)) as transport:
+        try:
+            return transport.connect()
+        except LoginRequiredError:
+            if prompt is None:
+                raise
+        transport.log_in(prompt)
+        return transport.connect()
+
+
+def _suggest_tools(agent: LocalPeer, server: Connection, tools: Sequence[Tool]) -> list[str]:
+    """Print and return the tools that a server marks as read-only, and that need approval."""
+    names = [
+        tool.name
+        for tool in tools
+        if tool.is_read_only and re.fullmatch(_PLAIN_TOOL_NAME, tool.name)
+        if mask_secrets(agent, tool.name) == tool.name
+        if not any(matches_pattern(entry, Call(server.name, tool.name)) for entry in server.allow)
+    ]
+    output.print_note(f"{server.name} has {format_count(len(tools), 'tool')}")
+    if names:
+        output.print_note("It says that some only read. If you believe that, set this under")
+        output.print_note(
+            f"[connections.{server.name}] in {DEFINITION_FILE}, and run "
+            f"`peer agent add {agent.name}`:"
+        )
+        entries = "".join(f"    {json.dumps(entry)},\n" for entry in (*server.allow, *names))
+        click.echo(f"  allow = [\n{entries}  ]", err=True)
+    return names
+
+
+def log_in(agent: LocalPeer, host: LocalPeer, server: Connection) -> None:
+    """Let the user log in to a remote server, or raise `SomaError`."""
+    create_transport = MCP_TRANSPORTS.load("mcp")
+    if create_transport is None:
+        raise UsageError("no installed extension reaches MCP servers", "install `engines`")
+    with closing(create_transport(agent, host, server)) as transport:
+        transport.log_in(TerminalLogin())
+    clear_problem(agent, server.name)
+
+
+class TerminalLogin:
+    """The `LoginPrompt` of a command. It reads stdin only once it has shown a URL."""
+
+    def __init__(self) -> None:
+        self._lines = SimpleQueue[str]()
+        self._reader = Thread(target=self._read_lines, daemon=True)
+
+    def show_url(self, name: str, url: str) -> None:
+        """Print the URL, and open it if this machine has a browser."""
+        output.print_note(f"To log in to {name}, open this address in a browser:")
+        click.echo(output.sanitize_line(url), err=True)  # Wrapping would break it.
+        output.print_note("If that browser is on another machine, its last page will not load.")
+        output.print_note("Then paste the address of that page here, and press Enter.")
+        if is_terminal(sys.stdin):
+            Thread(target=open_browser, args=(url,), daemon=True).start()
+        if self._reader.ident is None:
+            self._reader.start()
+
+    def poll_address(self) -> str:
+        """Return the next line that the user has entered, or ""."""
+        with suppress(Empty):
+            return self._lines.get_nowait()
+        return ""
+
+    def reject_address(self) -> None:
+        """Ask for the address again."""
+        output.print_note("That is not the last page of this login. Paste its whole address.")
+
+    def _read_lines(self) -> None:
+        with suppress(OSError, ValueError, AttributeError):
+            # A thread that waits in a buffered stream would keep Python from exiting cleanly.
+            for line in getattr(sys.stdin.buffer, "raw", sys.stdin.buffer):
+                self._lines.put(line.decode(errors="replace").strip())
