@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import secrets
 import socket
@@ -106,9 +107,9 @@ class RemoteMcp:
         """Listen during a block. Each block starts without sessions."""
         self._app = self._build_app()
         config = uvicorn.Config(
-            self._handle, interface="asgi3", log_config=None, timeout_graceful_shutdown=0
+            self._handle, interface="asgi3", log_config=None, timeout_graceful_shutdown=30
         )
-        server = uvicorn.Server(config)
+        self._server = server = uvicorn.Server(config)
         with socket.create_server(("127.0.0.1", self._port)) as listener:
             thread = Thread(target=server.run, args=([listener],), daemon=True)
             thread.start()
@@ -145,9 +146,16 @@ class RemoteMcp:
 
         return server.sse_app() if self._kind == "sse" else server.streamable_http_app()
 
+    async def _wait_for_exit(self) -> Any:
+        """End an event stream like its client, because the SDK leaks one that is cancelled."""
+        while not self._server.should_exit:
+            await asyncio.sleep(0.02)
+        return {"type": "http.disconnect"}
+
     async def _handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope.get("method") != "POST":
-            await self._app(scope, receive, send)
+            is_stream = b"event-stream" in dict(scope.get("headers", ())).get(b"accept", b"")
+            await self._app(scope, self._wait_for_exit if is_stream else receive, send)
             return
         self.headers = dict(scope["headers"])
         messages = [await receive()]

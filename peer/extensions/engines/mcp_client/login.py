@@ -45,7 +45,7 @@ def run_login(
     """
 
     async def guide_owner(start_url: str) -> None:
-        async with httpx2.AsyncClient(trust_env=False) as client:
+        async with httpx2.AsyncClient(trust_env=False, timeout=_TIMEOUT_S) as client:
             prompt.show_url(connection.name, (await client.get(start_url)).headers["Location"])
             while True:
                 await asyncio.sleep(_POLL_INTERVAL_S)

@@ -36,7 +36,7 @@ def log_in(laptop: Machine, *, is_headless: bool) -> None:
         assert process.stdin
         assert process.stderr
         url = next(line for line in process.stderr if line.startswith(b"http")).decode().strip()
-        last_page = httpx2.get(url, trust_env=False, follow_redirects=not is_headless)
+        last_page = httpx2.get(url, trust_env=False, timeout=100, follow_redirects=not is_headless)
         if is_headless:
             address = last_page.headers["Location"]
             forged = urlsplit(address)._replace(query="code=1&state=2").geturl()
