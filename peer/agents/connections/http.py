@@ -18,13 +18,17 @@ import threading
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
-from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
+from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
 from peer.agents.connections.paths import normalize_call, split_query
-from peer.agents.connections.secrets import fill_template, mask_secrets
+from peer.agents.connections.secrets import (
+    encode_for_path,
+    encode_for_query,
+    fill_template,
+    mask_secrets,
+)
 from peer.agents.connections.transport import (
     READING_METHODS,
     Call,
@@ -106,8 +110,8 @@ class HttpTransport:
 
     def _fill_base(self) -> SplitResult:
         template = urlsplit(self._connection.url)
-        path = fill_template(self._agent, template.path, partial(quote, safe="/:@=+,"))
-        query = fill_template(self._agent, template.query, partial(quote, safe=""))
+        path = fill_template(self._agent, template.path, encode_for_path)
+        query = fill_template(self._agent, template.query, encode_for_query)
         return template._replace(path=path, query=query)
 
     def _fill_headers(self) -> dict[str, str]:

@@ -20,6 +20,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from html.entities import html5
+from urllib.parse import quote
 
 from peer.agents.connections.transport import NotSentError
 from peer.agents.definition.config import SECRET_REFERENCE
@@ -31,6 +32,7 @@ from peer.home.storage.paths import write_private
 _MAX_CHARS_PER_BYTE = 12  # No encoding that is recognised, and that services use, is longer.
 _LINE_BREAK = r"(?:\r?\n|(?:\\+r)?\\+n)"
 _WRAPPED_BLOCK = rf"(?<![A-Za-z0-9+/])(?:[A-Za-z0-9+/]{{60,76}}{_LINE_BREAK})+[A-Za-z0-9+/=]*"
+_RANDOM_WORD = r"(?=[A-Za-z]*[0-9])[A-Za-z0-9]{16,}"
 _SYNONYMS = {"+": "+- ", "/": "/_", " ": " +"}  # In the base64 of URLs, and in forms.
 
 
@@ -61,6 +63,16 @@ def _get_path(agent: LocalPeer, key: str) -> str:
     assert agent.folder is not None
     digest = hashlib.sha256(key.encode()).hexdigest()[:16]  # File systems may ignore case.
     return os.path.join(agent.folder, f"{CONNECTION_SECRET_PREFIX}{digest}.json")
+
+
+def encode_for_path(value: str) -> str:
+    """Return a secret as it is sent in the path of a URL, where it may span several segments."""
+    return quote(value, safe="/:@=+,")
+
+
+def encode_for_query(value: str) -> str:
+    """Return a secret as it is sent in the query of a URL."""
+    return quote(value, safe="")
 
 
 def fill_template(agent: LocalPeer, text: str, encode: Callable[[str], str] = str) -> str:
@@ -107,6 +119,9 @@ def _locate(value: str, text: str) -> Iterator[tuple[int, int]]:
             yield from (match.span() for match in re.finditer(word, text))
         return
     yield from _locate_forms(value, text)
+    for word in re.findall(_RANDOM_WORD, value):  # These survive any escaping of the rest.
+        if word in text:
+            yield from (match.span() for match in re.finditer(word, text))
     for block in re.finditer(_WRAPPED_BLOCK, text):
         if any(_locate_forms(value, re.sub(_LINE_BREAK, "", block[0]))):
             yield block.span()
@@ -122,7 +137,8 @@ def _locate_forms(value: str, text: str) -> Iterator[tuple[int, int]]:
 
 def _list_forms(value: str) -> list[tuple[str, str]]:
     """Return the encodings of a secret, each with its longest word in lower case."""
-    forms = {value, value.encode().decode("latin-1")}
+    forms = {value, encode_for_path(value), encode_for_query(value)}
+    forms.add(value.encode().decode("latin-1"))
     for _ in range(2):  # A service may encode a header of HTTP Basic, which is encoded already.
         forms |= {encoded for form in forms for encoded in _encode(form.encode())}
     return [(form, max(re.split("[^A-Za-z0-9]", form), key=len).lower()) for form in forms]

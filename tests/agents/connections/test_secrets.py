@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 
 import pytest
 
 from peer import Turn
 from peer.agents.connections.secrets import (
+    encode_for_path,
+    encode_for_query,
     fill_template,
     load_secret,
     mask_secrets,
@@ -34,8 +37,9 @@ def test_secret_is_masked_in_every_encoding_of_an_echo(agent: LocalPeer) -> None
     """KEYS-2."""
     for secret in SECRETS:
         save_secret(agent, "TOKEN", secret)
-        for name, encode in ENCODINGS.items():
-            echo = f"before {encode(f'Bearer {secret}, and more')} after"
+        sent_forms = {secret, encode_for_path(secret), encode_for_query(secret)}
+        for sent, (name, encode) in product(sent_forms, ENCODINGS.items()):
+            echo = f"before {encode(f'Bearer {sent}, and more')} after"
             masked = mask_secrets(agent, echo)
             assert reveals(echo, WORD), name
             assert not reveals(masked, WORD), name
@@ -49,6 +53,11 @@ def test_cut_text_does_not_end_with_the_beginning_of_a_secret(agent: LocalPeer) 
         echo = encode(f"{WORD}/{WORD[::-1]}")
         masked = mask_secrets(agent, "." * 1000 + echo[:-5], is_cut=True)
         assert set(masked) == {"."}
+
+
+def test_random_part_of_a_secret_is_masked_without_its_prefix(agent: LocalPeer) -> None:
+    save_secret(agent, "TOKEN", f"production_{WORD}{WORD}")
+    assert mask_secrets(agent, f"production: {WORD}{WORD}") == "production: [secret]"
 
 
 def test_short_secret_is_masked_only_as_a_word(agent: LocalPeer) -> None:
