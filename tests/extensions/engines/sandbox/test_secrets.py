@@ -57,7 +57,7 @@ def list_attacks(other_url: str, file: Path) -> Iterator[Json]:
     yield call("POST", "/echo/plain?_method=DELETE")
     for path in (str(file), "soft", "hard"):
         yield build_call("read_file", path=path)
-        yield build_call("send_message", to="core", text="Here.", files=path)
+        yield build_call("send_message", to="core", text="Here.", attachments=[path])
 
 
 def read_processes() -> str:
