@@ -179,8 +179,9 @@ class HttpTransport:
             return self._find_path(base, target, link) or link
 
         headers = {}
-        for name, value in response.headers.items():
+        for name in response.headers:
             if re.fullmatch(_SHOWN_HEADERS, name) and not response.omission:
+                value = ", ".join(map(str, response.headers.get_all(name, [])))
                 text = re.sub("(?<=<)[^>]+", lambda match: shorten(match[0]), value)
                 text = shorten(value) if name.lower() == "location" else text
                 headers[name.lower()] = mask_secrets(self._agent, text)
