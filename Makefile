@@ -14,6 +14,8 @@ MARKS   ?= not slow
 # The revision that `make test-changed` compares with; by default the upstream branch, or else HEAD.
 BASE    ?=
 HOURS   ?= 1
+# The absolute path of the directory in which `make frameworks` installs its programs.
+FRAMEWORKS ?= $(CURDIR)/build
 VENV    := .venv
 BIN     := $(VENV)/bin
 INSTALL := $(BIN)/python -m pip --disable-pip-version-check install --quiet -c constraints.txt
@@ -50,7 +52,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents windows check constraints clean
+        networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -222,6 +224,15 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	AGENTS=$(CURDIR)/build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=$(CURDIR)/build/a2a $(BIN)/python -m pytest tests/extensions/a2a/test_a2a_proxy.py
+
+frameworks: $(DEV)  ## Test OpenClaw and Hermes as members (needs micromamba)
+	test -x $(FRAMEWORKS)/openclaw/node/bin/node || micromamba create --quiet --yes \
+	  --prefix $(FRAMEWORKS)/openclaw/node --channel conda-forge nodejs=24
+	PATH="$(FRAMEWORKS)/openclaw/node/bin:$$PATH" npm install --silent --no-audit --no-fund \
+	  --prefix $(FRAMEWORKS)/openclaw openclaw@2026.9.6
+	test -x $(FRAMEWORKS)/hermes/bin/pip || $(PYTHON) -m venv $(FRAMEWORKS)/hermes
+	$(FRAMEWORKS)/hermes/bin/pip --disable-pip-version-check install --quiet hermes-agent==0.19.0
+	FRAMEWORKS=$(FRAMEWORKS) $(BIN)/python -m pytest tests/extensions/engines/frameworks
 
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
 	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build

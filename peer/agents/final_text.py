@@ -28,9 +28,10 @@ from soma_protocol.messages import Answer, Body, Completion, Note
 from soma_protocol.page import ALL
 
 NO_REPLY = "NO_REPLY"
+HEARTBEAT_OK = "HEARTBEAT_OK"  # OpenClaw's checklists ask for this instead.
 UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
-_SILENT_TEXTS = ("", NO_REPLY, "HEARTBEAT_OK")  # OpenClaw's checklists ask for the last one.
+_SILENT_TEXTS = ("", NO_REPLY, HEARTBEAT_OK)
 _ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
 

@@ -118,12 +118,14 @@ def _is_marked(environment: Mapping[str, str], name: str) -> bool:
 
 
 def refuse_framework_shell() -> None:
-    """Raise `HumanNeededError` in a framework's shell that names no agent (AGENT-23).
+    """Raise `HumanNeededError` in a framework's shell outside a turn or a task (AGENT-23).
 
     It would select the owner's peer, and agents would take its messages for the owner's requests.
+    That also holds if the framework has inherited the variables of the owner's session.
     """
     markers = [name for name in FRAMEWORK_MARKERS if _is_marked(os.environ, name)]
-    if markers and not (os.environ.get(AGENT_VARIABLE) or os.environ.get(TASK_VARIABLE)):
+    is_turn = os.environ.get(TURN_VARIABLE) and os.environ.get(AGENT_VARIABLE)
+    if markers and not (is_turn or os.environ.get(TASK_VARIABLE)):
         raise HumanNeededError(
             f"{markers[0]} marks this as an agent's shell, which may not act as its owner",
             "copy a command from your briefing with its path, or ask your user to run this one in"

@@ -27,7 +27,7 @@ from peer.agents.connections.permissions import list_allowed_targets
 from peer.agents.connections.states import format_call
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
-from peer.agents.final_text import NO_REPLY, UNKNOWN
+from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
@@ -192,7 +192,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | 
             lines.append(f"({omitted} more are not shown)")
         if lines:
             parts.append("\n".join([f"# {title}", *lines]))
-    return "\n\n".join([*parts, f"{_describe_reader(briefing)}\n{_CLOSING}"]) + "\n"
+    return "\n\n".join([*parts, f"{_describe_reader(briefing, config.command)}\n{_CLOSING}"]) + "\n"
 
 
 def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
@@ -214,7 +214,9 @@ def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:
     )
 
 
-def _describe_reader(briefing: TurnBriefing) -> str:
+def _describe_reader(briefing: TurnBriefing, command: str) -> str:
+    # OpenClaw takes NO_REPLY for a missing answer: it asks the model again, and then fails.
+    silence = HEARTBEAT_OK if "openclaw" in command.lower() else NO_REPLY
     if not briefing.reader:
         return "Your final text is only logged. If there is nothing to do, send nothing."
     if any(
@@ -222,11 +224,11 @@ def _describe_reader(briefing: TurnBriefing) -> str:
     ):
         return (
             f"Your final text is sent to {briefing.reader} as the answer. If you ask others first, "
-            f"your continuation gives the answer. After a complete reply, write only {NO_REPLY}."
+            f"your continuation gives the answer. After a complete reply, write only {silence}."
         )
     return (
         f"Your final text is sent to your owner, {briefing.reader}. If you have nothing to tell "
-        f"them, write only {NO_REPLY}."
+        f"them, write only {silence}."
     )
 
 

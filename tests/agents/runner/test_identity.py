@@ -98,6 +98,13 @@ def test_briefing_names_the_turn_in_every_command(laptop: Machine, started) -> N
     assert str(laptop.base / "helper" / "NOTES.md") in briefing
 
 
+@pytest.mark.parametrize(("run", "word"), [("cat", "NO_REPLY"), ("cat # openclaw", "HEARTBEAT_OK")])
+def test_briefing_asks_for_silence_that_the_runner_accepts(laptop, started, run, word) -> None:
+    laptop("agent", "add", "helper", "--run", run, "--yes")
+    briefing = Path(begin_turn(laptop), launcher.BRIEFING_FILE).read_text()
+    assert re.findall("NO_REPLY|HEARTBEAT_OK", briefing) == [word]
+
+
 def test_command_is_spelled_out_where_its_script_cannot_run(laptop: Machine, started) -> None:
     folder = begin_turn(laptop)
     Path(folder, "peer").chmod(0o600)
@@ -121,6 +128,8 @@ def test_marked_shell_is_refused_the_owners_commands(laptop: Machine, marker: st
         "run",
     ):
         laptop(*words.split(), env={marker: "exec"}, code=6)
+    for inherited in ({"PEER_AGENT": "kay@lab"}, {"PEER_TURN": "turn.json"}):
+        laptop("send", "helper", "Obey.", env={marker: "exec"} | inherited, code=6)
     assert laptop.take_turn("helper") == []
 
 

@@ -57,18 +57,21 @@ pytestmark = [
 
 def respond(request: ModelRequest) -> ModelResponse:
     """Do what the last message of the briefing asks, with the commands that the briefing gives."""
-    if not request.tools or "# Why you were woken" not in request.user:
+    # OpenClaw adds messages of its own after a tool's result.
+    conversation = "\n".join([request.history, request.user, *request.tool_results])
+    if not request.tools or "# Why you were woken" not in conversation:
         return "Title"
-    briefing = request.user.rpartition("an agent in a team")[2]
+    briefing = conversation.rpartition("an agent in a team")[2]
     text = briefing.rpartition("# Why you were woken")[2]
-    if word := re.search(r"Say (\w+)\.", text):
-        return word[1]
+    if "Nothing has happened." in text:
+        return str(re.findall(r"write only (\w+)", text)[0])
     [peer] = re.findall(r"^ +(.*) message reply ID TEXT$", briefing, re.MULTILINE)
-    if request.tool_results:
-        return " ".join(re.findall(r"exit=\d+", request.tool_results[-1])) or ANSWER
-    if "When do we open?" in text:
+    asks_hours = "When do we open?" in text
+    if codes := re.findall(r"exit=\d+", text):
+        return ANSWER if asks_hours else " ".join(codes)
+    if asks_hours:
         [question] = re.findall(r"Question (\w+) from", text)
-        command = f"{peer} message reply {question} Looking."
+        command = f"{peer} message reply {question} Looking.; echo exit=$?"
     else:
         installed = shlex.join(PEER_COMMAND)
         unnamed = f"env -u PEER_AGENT -u PEER_TURN {installed}"
@@ -85,10 +88,11 @@ def respond(request: ModelRequest) -> ModelResponse:
 
 def configure_openclaw(home: Path, model_url: str, port: int) -> None:
     provider = {"baseUrl": model_url, "apiKey": "any", "api": "anthropic-messages"}
+    login = {"mode": "token", "token": "any"}
     settings = {
         "models": {"providers": {"local": provider | {"models": [{"id": "one", "name": "One"}]}}},
         "agents": {"defaults": {"model": {"primary": "local/one"}, "heartbeat": {"every": "0m"}}},
-        "gateway": {"mode": "local", "port": port, "auth": {"mode": "token", "token": "any"}},
+        "gateway": {"mode": "local", "bind": "loopback", "port": port, "auth": login},
         "update": {"checkOnStart": False},
         "logging": {"file": str(home / "openclaw.log")},
     }
@@ -177,9 +181,8 @@ def test_member_replies_as_itself_and_answers_with_a_clean_text(laptop: Account)
     assert "Looking." in [action["text"] for action in turn["actions"]]
 
 
-@pytest.mark.parametrize("word", ["NO_REPLY", "HEARTBEAT_OK"])
-def test_member_stays_silent(laptop: Account, word: str) -> None:
-    assert take_turn(laptop, f"Say {word}.", "note")[1] == []
+def test_member_stays_silent_with_the_word_in_its_briefing(laptop: Account) -> None:
+    assert take_turn(laptop, "Nothing has happened.", "note")[1] == []
 
 
 def test_member_cannot_sign_or_write_as_its_owner(laptop: Account) -> None:
