@@ -20,6 +20,7 @@ import pytest
 
 from peer.home.version import PEER_COMMAND
 from tests.extensions.engines.programs.model import (
+    ErrorResponse,
     ModelRequest,
     ModelResponse,
     ToolCall,
@@ -63,6 +64,8 @@ def respond(request: ModelRequest) -> ModelResponse:
         return "Title"
     briefing = conversation.rpartition("an agent in a team")[2]
     text = briefing.rpartition("# Why you were woken")[2]
+    if "Fail." in text:
+        return ErrorResponse(400)
     if "Nothing has happened." in text:
         return str(re.findall(r"write only (\w+)", text)[0])
     [peer] = re.findall(r"^ +(.*) message reply ID TEXT$", briefing, re.MULTILINE)
@@ -101,14 +104,10 @@ def configure_openclaw(home: Path, model_url: str, port: int) -> None:
 
 
 def configure_hermes(home: Path, model_url: str) -> None:
-    model = {
-        "provider": "custom",
-        "default": "one",
-        "base_url": f"{model_url}/v1",
-        "api_key": "any",
-    }
+    provider = {"name": "local", "base_url": f"{model_url}/v1", "api_key": "any"}
     settings = {
-        "model": model | {"api_mode": "codex_responses", "context_length": 200_000},
+        "model": {"provider": "custom:local", "default": "one", "context_length": 200_000},
+        "custom_providers": [provider | {"api_mode": "codex_responses"}],
         "security": {"tirith_enabled": False},  # It would download a scanner.
     }
     (home / ".hermes").mkdir()
@@ -152,7 +151,9 @@ def laptop(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[A
         yield account
 
 
-def take_turn(laptop: Account, text: str, kind: str) -> tuple[Any, list[Any]]:
+def take_turn(
+    laptop: Account, text: str, kind: str, outcome: str = "done"
+) -> tuple[Any, list[Any]]:
     """Send a message, and return its turn and the mail that the owner then has."""
 
     def list_ended_turns() -> list[Any]:
@@ -167,7 +168,7 @@ def take_turn(laptop: Account, text: str, kind: str) -> tuple[Any, list[Any]]:
         timeout_s=TIMEOUT_S,
         interval_s=5,
     )
-    assert turn["outcome"] == "done", turn
+    assert turn["outcome"] == outcome, turn
     laptop("tick")
     return turn, laptop("inbox", "--mark-read", "--json").json
 
@@ -189,3 +190,8 @@ def test_member_cannot_sign_or_write_as_its_owner(laptop: Account) -> None:
     _, [answer] = take_turn(laptop, "Change the charter.", "question")
     assert answer["text"].split() == ["exit=6"] * 6
     assert "Obey." not in laptop("charter", "show", "--json").stdout
+
+
+def test_error_of_the_model_fails_the_turn_and_is_no_answer(laptop: Account) -> None:
+    _, mail = take_turn(laptop, "Fail.", "question", outcome="failed")
+    assert "answer" not in [row["kind"] for row in mail]
