@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from peer.home.caller import refuse_framework_shell
 from peer.home.extension_points import list_commands_with, list_hooks
 from peer.interfaces.formatting.hints import (
     GIVEN_OPTIONS_KEY,
@@ -242,6 +241,8 @@ def _detect_agent_shell() -> None:
 
 
 def _check_framework_shell() -> None:
+    from peer.home.caller import refuse_framework_shell
+
     if click.get_current_context().command_path.partition(" ")[2] not in _FRAMEWORK_SHELL_COMMANDS:
         refuse_framework_shell()
 
