@@ -102,7 +102,12 @@ class _Machine:
     def _run(self, *arguments: str) -> str:
         command = [*PEER_COMMAND, *arguments]
         return subprocess.run(
-            command, env=self._environment, capture_output=True, check=True, text=True
+            command,
+            cwd=self._environment["HOME"],
+            env=self._environment,
+            capture_output=True,
+            check=True,
+            text=True,
         ).stdout
 
     def ask(self, question: str) -> str:

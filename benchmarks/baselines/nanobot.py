@@ -57,7 +57,12 @@ class Nanobot:
         session = f"cli:{next(self._sessions)}"
         command = [str(_PROGRAM), "agent", "--session", session, "-m", question]
         return subprocess.run(
-            command, env=self._environment, capture_output=True, check=True, text=True
+            command,
+            cwd=self._environment["HOME"],
+            env=self._environment,
+            capture_output=True,
+            check=True,
+            text=True,
         ).stdout
 
     @contextmanager
