@@ -2,7 +2,8 @@
 
 FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
 After the turn it ticks the agents of its machine through TICKER, so that a conversation between
-them does not wait for the scheduler. Nor does the repetition of a failed turn.
+them does not wait for the scheduler. Nor does the repetition of a failed turn. If the service runs
+and the agent has nothing more to do, that tick is left to the service.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from peer.agents.peers import open_host
 from peer.agents.runner import launcher
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
-from peer.agents.runner.ticker import Ticker, load_ticker
+from peer.agents.runner.ticker import Ticker, delegate_tick, load_ticker
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import TurnResult, TurnStore
 from peer.home import lock
@@ -50,8 +51,13 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
             sleep_ms(_LOCK_RETRY_MS)
         for hooks in list_hooks(TurnHooks):
             hooks.follow_turn(peer, host)
-        if ticker_module:
+        if ticker_module and (_has_more_work(peer) or not delegate_tick(peer, host)):
             _tick_after_turn(peer, host, load_ticker(ticker_module))
+
+
+def _has_more_work(peer: LocalPeer) -> bool:
+    """Return whether the agent may have a cause for another turn, or awaits something."""
+    return bool(peer.home[TurnStore].list_causes("pending", "awaited", "failed", "held"))
 
 
 def _tick_after_turn(peer: LocalPeer, host: LocalPeer, ticker: Ticker) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from peer.agents.definition.config import load_agent_config
 from peer.agents.runner import launcher
 from peer.agents.runner.identity import build_turn_variables
-from peer.agents.runner.ticker import load_ticker
+from peer.agents.runner.ticker import delegate_tick, load_ticker
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.store import CANCELLED, TurnResult, TurnStore
 from peer.home import lock
@@ -158,8 +158,9 @@ class RunningTurn:
 
         if self._is_announced or not self._ticker_module:
             fetch_orders(self.peer)
-        else:
-            self._is_announced = True
+            return
+        self._is_announced = True
+        if not delegate_tick(self.peer, self.host):
             ticker = load_ticker(self._ticker_module)
             deadline_ms = self.peer.clock.monotonic_ms() + _FETCH_INTERVAL_MS
             ticker.tick_agent(self.peer.with_deadline(deadline_ms))

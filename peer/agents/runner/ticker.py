@@ -10,7 +10,9 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Protocol, cast
 
+from peer.home import lock
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 
 
 class Ticker(Protocol):
@@ -21,6 +23,18 @@ class Ticker(Protocol):
 
     def tick_unattended_agents(self, host: LocalPeer) -> None:
         """Tick a peer's agents that have work, unless its service does."""
+
+
+def delegate_tick(peer: LocalPeer, host: LocalPeer) -> bool:
+    """Ask the service to tick an agent within two seconds, and return False if it does not run.
+
+    The service has loaded the tick already, so this suits a tick that only updates the heartbeat.
+    """
+    if not lock.is_held(host.folder, lock.DAEMON_LOCK):
+        return False
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+    return True
 
 
 def load_ticker(module: str) -> Ticker:

@@ -1,7 +1,7 @@
 """Tick the agents that a daemon's peer hosts, in the daemon's own process.
 
 An agent is ticked when a file arrives for it, when a peer of this machine has published something,
-when a retry or a routine is due, and with each scheduled tick of its host.
+when a retry or a routine is due, when its turn asks for that, and with each scheduled tick of its host.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from peer.agents.routines.watches import FolderWatches
 from peer.agents.runner.launcher import is_tick_needed
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.tick.runner import run_monitored_tick
 from soma_protocol.errors import ShareError, SomaError
@@ -26,6 +27,13 @@ POLL_INTERVAL_MS = 1_000
 class _Agent(NamedTuple):
     peer: LocalPeer
     scanner: FolderScanner
+
+
+def _is_tick_requested(peer: LocalPeer) -> bool:
+    """Return whether a process has asked for a tick since the agent's last one began."""
+    state = peer.home.state
+    requested_ms = state.get(state_keys.TICK_REQUESTED_AT)
+    return state.get(state_keys.TICK_STARTED_AT) < requested_ms <= peer.clock.wall_ms()
 
 
 class HostedAgents:
@@ -104,7 +112,7 @@ class HostedAgents:
                 feed_heads.append(peer.home.sent.get_feed_head())
                 routines = peer.home[RoutineStore].list_checked()
                 watchers += [(routine.watch, folder) for routine in routines if routine.watch]
-                if is_tick_needed(peer):
+                if is_tick_needed(peer) or _is_tick_requested(peer):
                     self._due.add(folder)
         self._poll_watches(watchers)
         if feed_heads != self._feed_heads:

@@ -21,7 +21,7 @@ from peer.extensions.engines.interface.transcript import TranscriptEntry
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turn_hooks import EngineTurnHooks
-from peer.extensions.engines.turns import confinement, engine, turn_run
+from peer.extensions.engines.turns import engine, turn_run
 from peer.extensions.engines.turns.engine_options import check_engines
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
@@ -301,19 +301,19 @@ def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.Monkey
     assert (rig.ask().is_postponed, rig.started) == (True, [])
 
 
-@pytest.mark.parametrize("ending", [ANSWER, FAILURE])
-def test_built_in_engine_probes_a_sandbox_that_has_worked_only_after_a_failure(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch, ending: EngineEvent
+@pytest.mark.parametrize("uses_shell", [False, True])
+def test_built_in_engine_needs_a_sandbox_that_has_worked_only_for_a_tool(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, uses_shell: bool
 ) -> None:
+    """CONFINE-3."""
     probe = Mock(return_value=SandboxProblem("broken", "repair it"))
     monkeypatch.setattr(engine, "find_sandbox_problem", probe)
     monkeypatch.setattr(engine, "has_passed_probe", lambda host: True)
-    monkeypatch.setattr(confinement, "open_turn_sandbox", lambda *_: nullcontext())
-    rig.configure(is_unconfined=False)
-    rig.events["first"] = [ending]
-    turn = rig.ask()
-    assert rig.started == ["first"]
-    assert turn.is_postponed == probe.called == (ending is FAILURE)
+    rig.configure(is_unconfined=False, engines=("first",))
+    rig.events["first"] = [*[EngineEvent(needs_sandbox=True)] * uses_shell, ANSWER]
+    assert rig.ask().is_postponed == probe.called == uses_shell
+    assert rig.jobs[0]["tools"] is None
+    assert len(rig.inputs[0]) == 1  # It has only the prompt, and no command for its tools.
 
 
 @pytest.mark.parametrize("entry", ["unknown", "api", "first:", "first:two words"])

@@ -6,7 +6,8 @@ import gc
 import json
 import os
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from functools import cache
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
@@ -15,22 +16,28 @@ from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
 from peer.extensions.engines.api.client import ModelClient
 from peer.extensions.engines.api.history import Json, SessionLog
 from peer.extensions.engines.api.tool_server import open_tool_server
-from peer.extensions.engines.api.tools import ToolProcess, ToolResult, ToolStartError
+from peer.extensions.engines.api.tools import (
+    WORKSPACE_TOOLS,
+    ToolProcess,
+    ToolResult,
+    ToolStartError,
+)
 from peer.extensions.engines.interface.driver import print_event
 from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.providers import Provider
 from peer.home.caller import RUN_VARIABLES
 from peer.home.secret_files import read_secret
+from peer.platform.programs import restrict_search_path
 
 _MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
 
 
 class _Input:
-    """The prompts and notes on stdin, which are read while the agent works."""
+    """The prompts, notes and replies on stdin, which are read while the agent works."""
 
     def __init__(self) -> None:
         self._texts: SimpleQueue[str | None] = SimpleQueue()
-        self._contexts: SimpleQueue[str | None] = SimpleQueue()
+        self._replies: SimpleQueue[Json] = SimpleQueue()
         Thread(target=self._read_lines, daemon=True).start()
 
     def _read_lines(self) -> None:
@@ -39,12 +46,25 @@ class _Input:
             with open(sys.stdin.fileno(), "rb", closefd=False) as lines:
                 for value in map(json.loads, lines):
                     if isinstance(value, dict):
-                        self._contexts.put(value["context"])
+                        self._replies.put(value)
                     else:
                         self._texts.put(value)
         finally:
             self._texts.put(None)
-            self._contexts.put(None)
+            self._replies.put({})
+
+    def _ask_worker(self, event: EngineEvent) -> Json:
+        """Send an event, and return the worker's reply, which is empty once stdin is closed."""
+        print_event(event)
+        if not (reply := self._replies.get()):
+            self._replies.put(reply)
+        return reply
+
+    def request_sandbox(self) -> Json:
+        """Return the launch of the file and shell tools, or raise `ToolStartError`."""
+        if not (reply := self._ask_worker(EngineEvent(needs_sandbox=True))):
+            raise ToolStartError("the turn has ended before its sandbox was ready")
+        return dict(reply["tools"])
 
     def add_context(self, name: str, arguments: Json, result: ToolResult) -> ToolResult:
         """Report a tool call to the worker, and return its result with the worker's addition."""
@@ -55,10 +75,7 @@ class _Input:
             if key in arguments
         }
         call = {"tool_name": name, "tool_input": inputs, "tool_response": response}
-        print_event(EngineEvent(hook_input=json.dumps(call)))
-        context = self._contexts.get()
-        if context is None:
-            self._contexts.put(None)
+        context = self._ask_worker(EngineEvent(hook_input=json.dumps(call))).get("context")
         return ToolResult(f"{result.text}\n\n{context}", result.is_error) if context else result
 
     def wait_for_prompt(self) -> str | None:
@@ -73,11 +90,11 @@ class _Input:
         return [text for text in texts if text is not None]
 
 
-def _create_tool_process(job: Json) -> ToolProcess:
-    names = [*job["inherited"], *RUN_VARIABLES]
+def _create_tool_process(launch: Json, tool_names: list[str]) -> ToolProcess:
+    names = [*launch["inherited"], *RUN_VARIABLES]
     environment = {name: os.environ[name] for name in names if name in os.environ}
-    environment |= job["variables"]
-    return ToolProcess(job["command"], job["directory"], environment, job["names"])
+    environment = restrict_search_path(environment | launch["variables"])
+    return ToolProcess(launch["command"], launch["directory"], environment, tool_names)
 
 
 def _run_job(job: Json, stack: ExitStack) -> None:
@@ -88,15 +105,19 @@ def _run_job(job: Json, stack: ExitStack) -> None:
             EngineEvent(ended=True, lost_session=True, error="the session's log is missing")
         )
         return
-    process = _create_tool_process(job["tools"])
-    stack.callback(process.close)
     server = stack.enter_context(open_tool_server(job["server"], job["server_address"]))
-    tools = [*process.tools.values(), *server.open_session()]
+    tools = [tool for tool in WORKSPACE_TOOLS if tool.name in job["tool_names"]]
+    tools += server.open_session()
+
+    @cache
+    def open_tool_process() -> ToolProcess:
+        process = _create_tool_process(job["tools"] or texts.request_sandbox(), job["tool_names"])
+        return stack.enter_context(closing(process))
 
     def call_tool(name: str, arguments: Json) -> ToolResult:
-        if name not in process.tools:
+        if name not in job["tool_names"]:
             return server.call_tool(name, arguments)
-        output = process.call_tool(name, arguments)
+        output = open_tool_process().call_tool(name, arguments)
         return texts.add_context(name, arguments, output) if job["has_hooks"] else output
 
     provider = Provider(**job["provider"])

@@ -45,11 +45,7 @@ class ApiEngine(DriverEngine):
         task_folder = os.path.dirname(turn.folder if turn.is_task else turn.state_directory)
         environment = turn.program_environment()
         names = _select_tools(turn)
-        tools = self._launch_tools(turn, names)
-        # Other users can read a command line, so it has the names but not the values of variables.
-        inherited = [
-            name for name, value in environment.items() if tools.environment.get(name) == value
-        ]
+        tools = None if turn.defers_sandbox else self._launch_tools(turn, names)
         instructions = os.path.join(task_folder, "instructions.md") if turn.instructions else ""
         if instructions:
             write_private(instructions, turn.instructions.encode(errors="replace"))
@@ -65,20 +61,16 @@ class ApiEngine(DriverEngine):
             "server": [*turn.server],
             "server_address": turn.server_address,
             "budget_micro_usd": turn.budget_micro_usd,
-            "tools": {
-                "names": names,
-                "command": [*tools.command],
-                "directory": tools.directory,
-                "inherited": inherited,
-                "variables": {
-                    name: value
-                    for name, value in tools.environment.items()
-                    if name not in inherited
-                },
-            },
+            "tool_names": names,
+            "tools": tools and _describe_launch(tools, environment),
         }
         command = [*python_command("peer.extensions.engines.api"), json.dumps(job)]
         return Launch(command, task_folder, environment)
+
+    def encode_sandbox(self, turn: EngineRequest) -> str:
+        """Return the command of the file and shell tools as an object, unlike a note."""
+        tools = self._launch_tools(turn, _select_tools(turn))
+        return json.dumps({"tools": _describe_launch(tools, {})}) + "\n"
 
     def has_system_prompt(self) -> bool:
         """Return True."""
@@ -118,6 +110,21 @@ class ApiEngine(DriverEngine):
     def login_environment(self) -> dict[str, str]:
         """Return the variable with the provider's key, if it has one."""
         return {name: value for name, value in os.environ.items() if name == self._provider.key}
+
+
+def _describe_launch(launch: Launch, own_variables: Mapping[str, str]) -> dict[str, object]:
+    """Return a launch for the driver, with only the names of the variables that it has itself.
+
+    Other users can read the driver's command line.
+    """
+    variables = launch.environment
+    inherited = [name for name, value in own_variables.items() if variables.get(name) == value]
+    return {
+        "command": [*launch.command],
+        "directory": launch.directory,
+        "inherited": inherited,
+        "variables": {name: value for name, value in variables.items() if name not in inherited},
+    }
 
 
 def _select_tools(turn: EngineRequest) -> list[str]:

@@ -45,7 +45,8 @@ class EngineRequest:
         read_folders: Further directories that it may read, but not change.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
         sandbox_mode: How the agent's commands are confined.
-        sandbox: The policy to enforce, or None if the agent runs unconfined.
+        sandbox: The policy to enforce, or None if the agent runs unconfined or `defers_sandbox`.
+        defers_sandbox: Whether a `DeferringEngine` must ask for the sandbox before it uses one.
         budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
         state_directory: A directory of this engine and this task or turn, which outlives the
             attempt and can hold sessions. It may not exist yet. No sandbox can write its parent.
@@ -78,6 +79,7 @@ class EngineRequest:
     sandbox: Sandbox | None
     budget_micro_usd: int
     server_address: str = ""
+    defers_sandbox: bool = False
     instructions: str = ""
     read_folders: Sequence[str] = ()
     state_directory: str = ""
@@ -167,6 +169,7 @@ class EngineEvent:
         usage_windows: The subscription's windows, if the line reports them.
         hook_input: A finished tool call, as the JSON that a hook would receive. The program waits
             for the reply; see `HookedEngine`.
+        needs_sandbox: Whether the program waits for its sandbox; see `DeferringEngine`.
         reply: Text that the worker must write to the program's stdin.
     """
 
@@ -192,6 +195,7 @@ class EngineEvent:
     is_model_limit: bool = False
     usage_windows: tuple[UsageWindow, ...] = ()
     hook_input: str = ""
+    needs_sandbox: bool = False
     reply: str = ""
 
 
@@ -297,3 +301,18 @@ class HookedEngine(Protocol):
 
     def encode_hook_reply(self, hook_input: Mapping[str, object], context: str) -> str:
         """Return the reply that adds `context`, which may be empty, in the form for stdin."""
+
+
+@runtime_checkable
+class DeferringEngine(Protocol):
+    """An engine whose program runs outside the sandbox, and can ask for it when a tool needs it.
+
+    Building a sandbox's policy searches the user's toolchains, which most turns have no use for.
+    """
+
+    def encode_sandbox(self, turn: EngineRequest) -> str:
+        """Return the reply to `needs_sandbox`, given a request that has the sandbox.
+
+        Raises:
+            OSError: The sandbox cannot be prepared.
+        """

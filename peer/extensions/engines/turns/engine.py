@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnResult
@@ -17,6 +18,7 @@ from peer.extensions.engines.interface.engine import Engine, EngineEvent
 from peer.extensions.engines.interface.error_kinds import classify_message
 from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem, has_passed_probe
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets, pause_engine
@@ -69,8 +71,8 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         )
     ]
     with override_environment({"PATH": os.pathsep.join(search_path)}), ExitStack() as stack:
-        if not _may_defer_probe(turn) and (obstacle := _check_sandbox(turn)):
-            return obstacle
+        if not _may_defer_probe(turn) and (problem := _describe_sandbox_problem(turn)):
+            return _postpone(problem)
         instructions = Instructions(config.directory)
         protection = Protection()
         if not config.is_unconfined:
@@ -88,9 +90,6 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         )
         chain = _EngineChain(turn, protection, prompt)
         result = chain.run()
-        has_failed = result.error and not (result.is_stopped or result.is_unavailable)
-        if has_failed and _may_defer_probe(turn):
-            result = _check_sandbox(turn) or result
     remarks = list(
         dict.fromkeys([*chain.remarks, *turn.read_folders.remarks, *instructions.omissions])
     )
@@ -100,20 +99,19 @@ def run_engines(turn: RunningTurn) -> TurnResult:
 
 
 def _may_defer_probe(turn: RunningTurn) -> bool:
-    """Return whether an old success of the sandbox's probe is enough until the turn fails.
+    """Return whether the sandbox's probe can wait until a tool needs the sandbox.
 
-    The built-in engine starts the sandbox only for a file or shell tool, and fails if it cannot.
-    The hourly probe would cost as much as the rest of a simple turn.
+    The hourly probe would cost as much as the rest of a simple turn of the built-in engine.
     """
     names = {parse_engine(entry).engine for entry in turn.config.engines}
     return names <= list_providers(turn.host.settings).keys() and has_passed_probe(turn.host)
 
 
-def _check_sandbox(turn: RunningTurn) -> TurnResult | None:
-    """Return a result that postpones the turn if it needs a sandbox, and that does not work."""
+def _describe_sandbox_problem(turn: RunningTurn) -> str:
+    """Return why the turn's sandbox does not work, or "" if it does or none is needed."""
     if not turn.config.is_unconfined and (problem := find_sandbox_problem(turn.host)):
-        return _postpone(f"its engine needs a sandbox ({problem.description}); {problem.remedy}")
-    return None
+        return f"its engine needs a sandbox ({problem.description}); {problem.remedy}"
+    return ""
 
 
 def _postpone(error: str, retry_at_ms: int = 0) -> TurnResult:
@@ -201,10 +199,10 @@ class _EngineChain:
         turn = self._turn
         name = candidate.engine
         turn.write_log(f"--- {candidate}")
-        command = get_engine(turn.host, name).arguments[:2]
         try:
-            with confinement.open_turn_sandbox(turn, self._protection, command) as sandbox:
-                run = TurnRun(turn, candidate, self._prompt, sandbox)
+            with ExitStack() as stack:
+                open_sandbox = partial(self._open_sandbox, name, stack)
+                run = TurnRun(turn, candidate, self._prompt, open_sandbox)
                 ending = run.run()
                 self.remarks += confinement.describe_refusals(turn, run.refusals.list_refusals())
         except (OSError, UsageError) as error:
@@ -216,6 +214,14 @@ class _EngineChain:
         for cooldown in (name, format_cooldown_name(*candidate)):
             clear_cooldown(turn.host, cooldown)
         return TurnResult(text=ending.answer)
+
+    def _open_sandbox(self, name: str, stack: ExitStack) -> Sandbox | None:
+        """Open an engine's sandbox until a stack is closed, or raise `UsageError` or `OSError`."""
+        turn = self._turn
+        if problem := _describe_sandbox_problem(turn):
+            raise UsageError(problem)
+        command = get_engine(turn.host, name).arguments[:2]
+        return stack.enter_context(confinement.open_turn_sandbox(turn, self._protection, command))
 
     def _explain_failure(
         self, candidate: Candidate, engine: Engine, event: EngineEvent

@@ -13,7 +13,7 @@ from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.store import TurnResult, TurnStore
 from peer.extensions.engines.file_names import AGENT_LOGIN
-from peer.extensions.engines.interface.engine import EngineEvent, EngineRequest
+from peer.extensions.engines.interface.engine import DeferringEngine, EngineEvent, EngineRequest
 from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
@@ -75,8 +75,9 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         turn: RunningTurn,
         candidate: Candidate,
         prompt: TurnPrompt,
-        sandbox: Sandbox | None,
+        open_sandbox: Callable[[], Sandbox | None],
     ) -> None:
+        """Prepare the run. `open_sandbox` is called at most once; None means unconfined."""
         stored = turn.peer.home[TurnStore].find_turn(turn.id)
         assert stored is not None
         self._stored = stored  # It has the usage of the engines that ran before this one.
@@ -98,11 +99,12 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             session,
             Timeouts(nudge_ms, MAX_IDLE_MS, MAX_RETRY_MS),
         )
-        self.refusals = RefusalFinder(turn.host, sandbox, may_probe=True)
+        self.refusals = RefusalFinder(turn.host, None, may_probe=True)
         self._turn = turn
         self._candidate = self._reported = candidate
         self._prompt = prompt
-        self._sandbox = sandbox
+        self._open_sandbox = open_sandbox
+        self._sandbox: Sandbox | None = None
         self._budget_micro_usd = compute_remaining_budget(turn.peer)
         self._cleanup = ExitStack()
         self._server_address = ""
@@ -127,9 +129,22 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         make_private_folder(self._directory)
         with self._cleanup:
             self._cleanup.callback(delete_tree, os.path.join(self._directory, AGENT_LOGIN))
+            if not isinstance(self.engine, DeferringEngine):
+                self._prepare_sandbox()
             self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
             text = self._format_prompt()
             return self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
+
+    def _prepare_sandbox(self) -> None:
+        if self._sandbox is None:
+            self._sandbox = self._open_sandbox()
+            self.refusals = RefusalFinder(self._turn.host, self._sandbox, may_probe=True)
+
+    def reply_to_event(self, event: EngineEvent) -> None:
+        """Give the engine its sandbox if it asks for that."""
+        if event.needs_sandbox and isinstance(self.engine, DeferringEngine):
+            self._prepare_sandbox()
+            self.write(self.engine.encode_sandbox(self.build_request("")))
 
     def _format_prompt(self) -> str:
         """Return the request, with the journal again if it has grown since the briefing."""
@@ -178,7 +193,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             record_prefix=locate_group_records(turn.peer.folder, turn.variables[TURN_VARIABLE]),
             is_trusted=False,
             is_task=False,
-            sandbox_mode="on" if sandbox else "off",
+            sandbox_mode="off" if turn.config.is_unconfined else "on",
+            defers_sandbox=sandbox is None and not turn.config.is_unconfined,
             sandbox=sandbox,
             budget_micro_usd=self._budget_micro_usd,
             spent_tokens=self.session.tokens,
