@@ -1,7 +1,8 @@
 """Tick the agents that a daemon's peer hosts, in the daemon's own process.
 
 An agent is ticked when a file arrives for it, when a peer of this machine has published something,
-when a retry or a routine is due, when its turn asks for that, and with each scheduled tick of its host.
+when a retry or a routine is due, when its turn asks for that, and with each scheduled tick of its
+host.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import Callable, Iterator
 from io import BytesIO
+from pathlib import Path
 from threading import Event
 from typing import Any, Literal
 
@@ -15,6 +16,7 @@ from peer import Peer
 from peer.agents.journal.replay import find_calling_turn
 from peer.home.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent
 from peer.home.keys import list_key_material
+from peer.home.version import PEER_COMMAND
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import runner, turn_server
 from peer.interfaces.mcp.runner import ToolRunner
@@ -186,3 +188,28 @@ def test_overlong_request_ends_the_connection(
 ) -> None:
     monkeypatch.setattr(turn_server, "MAX_REQUEST_BYTES", 50)
     assert exchange(build_server(locator), b" " * 50, {"id": 1, "method": "ping"}) == []
+
+
+@pytest.mark.integration
+def test_client_of_the_sdk_uses_a_server_that_never_loads_the_sdk(
+    locator: Locator, tmp_path: Path
+) -> None:
+    """A turn's command may start `peer mcp`."""
+    mcp = pytest.importorskip("mcp")
+    program, *arguments = PEER_COMMAND
+    server = mcp.StdioServerParameters(
+        command=program,
+        args=["-X", "importtime", *arguments, "mcp"],
+        env={"PEER_HOME": locator.home, "PEER_AGENT": "clerk", "PEER_TURN": "turn.json"},
+    )
+
+    async def call() -> None:
+        with open(tmp_path / "imports", "w") as log:
+            async with mcp.Client(mcp.stdio_client(server, log)) as client:
+                assert "finish" in {tool.name for tool in (await client.list_tools()).tools}
+                assert not (await client.call_tool("list_routines", {})).is_error
+
+    pytest.importorskip("anyio").run(call)
+    modules = set((tmp_path / "imports").read_text().split())
+    assert "peer.interfaces.mcp.turn_server" in modules
+    assert not modules & {"mcp", "pydantic.main", "asyncio", "tomlkit"}
