@@ -10,10 +10,17 @@ from typing import Any
 import pytest
 
 from peer import Turn
+from peer.agents.briefing.builder import build_briefing
 from peer.agents.files import save_to_inputs
+from peer.agents.runner.launcher import INPUTS_FOLDER, get_turn_folder
+from peer.agents.runner.lifecycle import begin_turn
 from peer.bus.delivery import download
+from peer.home.caller import TURN_PROGRAM
 from soma_protocol.errors import HumanNeededError, SecretError, SomaError, UsageError
+from tests.support.agent_machines import create_laptop
 from tests.support.turns import OWNER, Team
+
+pytestmark = pytest.mark.costly
 
 MakeTeam = Callable[..., Team]
 TOKEN = "ghp_" + "k3Vab2C7x9Qm" * 3
@@ -95,6 +102,30 @@ def test_asker_continues_once_when_the_file_arrives_long_after_the_final_text(
     assert (len(team.briefings["books"]), len(team.briefings["desk"])) == (1, 1)
     team.run(3)
     assert list(map(sorted, team.list_texts("desk")[1:])) == [["The figures.", "They rose."]]
+
+
+def test_command_passes_on_a_file_that_its_turn_has_in_the_home(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    laptop = create_laptop(tmp_path, monkeypatch)
+    server = laptop.invite("server", "--mine")
+    server.add_agent("books")
+    laptop("member", "admit", "books")
+    (laptop.base / "orders.csv").write_text("12")
+    [question] = laptop("send", "books", "Back.", "--attach", "orders.csv", "--json").json["ids"]
+    server("tick")
+    with server.open("books") as agent:
+        turn = begin_turn(agent)
+        folder = Path(get_turn_folder(agent.folder, turn.id))
+        [message] = build_briefing(agent, turn, str(folder / INPUTS_FOLDER)).messages
+    variables = {"PEER_AGENT": agent.address, "PEER_TURN": str(folder / "turn.json")}
+    variables["PEER_PROGRAM"] = TURN_PROGRAM
+    reply = ("message", "reply", question, "Here.", "--attach")
+    server(*reply, str(folder / INPUTS_FOLDER / "../../../identity.json"), env=variables, code=2)
+    server(*reply, message.attachments[0], env=variables)
+    [answer] = laptop("inbox", "--json").json
+    [saved] = laptop("message", "show", answer["id"], "--save", ".", "--json").json["saved"]
+    assert Path(saved["path"]).read_text() == "12"
 
 
 def test_question_to_all_carries_its_file(make_team: MakeTeam, tmp_path: Path) -> None:

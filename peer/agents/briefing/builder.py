@@ -63,13 +63,13 @@ _SCANNED_ITEMS = 200
 _NO_FILES = "\n[Its attachments cannot be read. If you need them, ask the sender for them again.]"
 
 
-def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None) -> TurnBriefing:
+def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefing:
     """Return the briefing of a turn that has just begun.
 
     Args:
         peer: The agent.
         turn: The turn.
-        inputs: The directory in which to save attachments, or None to leave them out.
+        inputs: The directory in which to save attachments.
     """
     # Every tick of an agent imports this module, and most start no turn.
     from peer.agents.briefing.insights import select_insights
@@ -165,7 +165,7 @@ def _list_coming_routines(peer: LocalPeer) -> list[RoutineStatus]:
     return sorted(routines, key=lambda row: (row.next_at is None, row.next_at or ""))
 
 
-def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str | None) -> list[TurnMessage]:
+def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> list[TurnMessage]:
     events = []
     for cause in given:
         if cause.routine and (run := peer.home[RoutineStore].find_run(cause.subject)) and run.data:
@@ -238,9 +238,7 @@ def _fit_actions(actions: Sequence[JournalAction]) -> list[JournalAction]:
     return [row for index, row in enumerate(actions) if index not in dropped]
 
 
-def _load_messages(
-    peer: LocalPeer, given: Sequence[Cause], inputs: str | None
-) -> tuple[TurnMessage, ...]:
+def _load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple[TurnMessage, ...]:
     stored = [
         message
         for cause in given
@@ -262,7 +260,7 @@ def _load_messages(
             if entry in kept or entry.id == fields.get("re")
         ]
         shown_ids.update(row.id for row in history)
-        paths = _save_files(peer, message, inputs) if inputs and fields.get("attachments") else ()
+        paths = _save_files(peer, message, inputs) if fields.get("attachments") else ()
         messages.append(
             TurnMessage(
                 id=message.id,

@@ -161,14 +161,13 @@ def _end_slot(peer: LocalPeer, cause: Cause, *, is_inherited: bool) -> None:
             apply_event(peer, outcome, "drop")
 
 
-def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str | None) -> tuple[str, list[str]]:
+def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str) -> tuple[str, list[str]]:
     """Return an event's text, and the paths of its files. Long or binary data is also a file.
 
     Args:
         peer: The agent.
         run: The event.
-        inputs: The turn's directory for attachments, which a sandboxed engine can read. With None,
-            the text is complete, and the paths are those of the stored files.
+        inputs: The turn's directory for attachments, which a sandboxed engine can read.
 
     Raises:
         OSError: The files cannot be copied.
@@ -179,12 +178,10 @@ def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str | None) -> tuple[
     if run.folder and not os.path.isdir(folder):
         return f"{text}\n[The copies of these files are lost.]", []
     if run.folder:
-        if inputs:
-            folder = shutil.copytree(folder, os.path.join(inputs, run.routine))
-        walk = os.walk(folder)
+        walk = os.walk(shutil.copytree(folder, os.path.join(inputs, run.routine)))
         return text, sorted(os.path.join(path, name) for path, _, names in walk for name in names)
     is_text = "\0" not in text and text.encode() == data
-    if not inputs or (is_text and len(data) <= MAX_TEXT_BYTES):
+    if is_text and len(data) <= MAX_TEXT_BYTES:
         return text, []
     path = os.path.join(inputs, _DATA_FILE)
     write_private(path, data)

@@ -31,6 +31,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.http import HttpRequestError, post_json
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
+from peer.home.text import format_count
 from peer.interfaces.chat import PLAIN_TEXT, ChatCommand, ChatHooks, Notification, quote_text
 from soma_protocol.errors import SomaError
 
@@ -286,6 +287,9 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
         if message.kind not in ("request", "escalation") and not is_critical:
             body = quote_text(mask_secrets(message.text))
             text = f"Message from {message.sender_label}{body}"
+            if count := len(message.attachments):
+                command = f"peer message show {message.id[:8]} --save ."
+                text += f"\nIt has {format_count(count, 'file')}. On your computer, run: {command}"
             notifications.append(Notification(message.id, text, reply=f"/reply {message.id[:8]}"))
     return notifications
 

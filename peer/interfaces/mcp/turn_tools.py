@@ -28,7 +28,7 @@ from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operations.message.reply import reply as reply_operation
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.relay import LOCAL_TOPIC
 
 PAGE_PART_CHARS = 12_000
@@ -99,8 +99,12 @@ def read_message(peer: Peer, id: str) -> Iterator[str]:
     text = open_turn(peer).read(id)
     yield UNTRUSTED_NOTICE
     yield quote_untrusted(text)
-    for path in save_to_inputs(peer.local, peer.home.messages.get(peer.message(id).id)):
-        yield quote_untrusted(f"Attached file: {path}")
+    try:
+        paths = save_to_inputs(peer.local, peer.home.messages.get(peer.message(id).id))
+    except SomaError:
+        yield "Its attachments cannot be read. If you need them, ask the sender for them again."
+    else:
+        yield from (quote_untrusted(f"Attached file: {path}") for path in paths)
 
 
 def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:

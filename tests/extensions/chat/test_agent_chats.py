@@ -113,6 +113,19 @@ def test_initiative_of_an_agent_reaches_each_channel_once_and_gets_the_reply(
 
 
 @pytest.mark.costly
+def test_chat_says_how_to_save_the_file_of_a_message(make_chat) -> None:
+    def send_report(turn: Turn) -> None:
+        turn.send(OWNER, "The report.", attachments=[__file__])
+
+    chat = make_chat(ops=send_report)
+    chat()
+    chat.team.api().send("ops", "start")
+    chat.team.run(2)
+    [text] = chat()
+    assert "--save" in text
+
+
+@pytest.mark.costly
 def test_agents_that_pause_for_one_reason_cause_one_notification(make_chat) -> None:
     chat = make_chat(research=shout, writing=shout)
     team = chat.team
