@@ -40,8 +40,6 @@ class Toolbox:
         runner: Runs the handlers.
         name: The server's name.
         instructions: Its advice for the model.
-        finishers: Functions that add resources, prompts or middleware to the server of a session
-            or a task.
         handlers: The tools from `add`, by name.
         raw_tools: Those from `add_raw_tool`.
     """
@@ -51,7 +49,6 @@ class Toolbox:
         self.runner = runner
         self.name = "peer"
         self.instructions = ""
-        self.finishers: list[Callable[[MCPServer], None]] = []
         self.handlers: dict[str, Callable[..., Any]] = {}
         self.raw_tools: dict[str, RawTool] = {}
         self._shared: dict[type, Any] = {}
@@ -103,13 +100,10 @@ class Toolbox:
             make_strict_tool(each) if iscoroutinefunction(each) else self.runner.make_tool(each)
             for each in self.handlers.values()
         ]
-        server = MCPServer(
+        return MCPServer(
             self.name,
             instructions=self.instructions or None,
             tools=tools,
             version=VERSION,
             log_level=None,
         )
-        for finish in self.finishers:
-            finish(server)
-        return server

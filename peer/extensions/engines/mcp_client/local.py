@@ -25,15 +25,17 @@ from mcp.shared.message import SessionMessage
 from peer.agents.connections.secrets import fill_template, mask_secrets
 from peer.agents.connections.transport import NotSentError
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
-from peer.agents.definition.paths import can_write, load_other_agents
+from peer.agents.definition.paths import can_write, check_read_folder, load_other_agents
 from peer.extensions.engines.mcp_client.session import CallResult, describe_error
 from peer.extensions.engines.sandbox.endpoints import open_endpoints
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
+from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.policy import Sandbox, SandboxAdditions, open_sandbox
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.sandbox.proxy_log import read_proxy_log
 from peer.extensions.engines.sandbox.spawn import resolve_launch
+from peer.extensions.engines.sandbox.toolchains import system_directories
 from peer.extensions.engines.settings import WORK
 from peer.home.caller import TURN_VARIABLE
 from peer.home.local_peer import LocalPeer
@@ -42,6 +44,7 @@ from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line
 from peer.platform.process_trees import tie_process_tree
 from peer.platform.shell import quote_posix
+from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 _STATE_FOLDER = "servers"  # In the agent's identity directory.
@@ -154,7 +157,7 @@ def start_local_server(
     with ExitStack() as stack:
         control = ""
         if config.has_sandbox:
-            sandbox = stack.enter_context(_open_sandbox(host, connection, state, agents))
+            sandbox = stack.enter_context(_open_sandbox(agent, host, connection, state, agents))
             launch = _launch_in_sandbox(sandbox, command, variables)
             control = sandbox.control
         else:
@@ -185,16 +188,34 @@ def _drop_writable_search_path(agents: Sequence[AgentConfig]) -> None:
 
 @contextmanager
 def _open_sandbox(
-    host: LocalPeer, connection: Connection, state: str, agents: Sequence[AgentConfig]
+    agent: LocalPeer,
+    host: LocalPeer,
+    connection: Connection,
+    state: str,
+    agents: Sequence[AgentConfig],
 ) -> Iterator[Sandbox]:
+    """Yield a policy that can read the connection's paths. The first of `agents` is its own."""
     if problem := find_sandbox_problem(host):
         raise NotSentError(f"the server needs a sandbox ({problem.description})", problem.remedy)
     texts = [*connection.mcp_command, *(text for _, text in connection.env)]
-    paths = [os.path.expanduser(part) for text in texts for part in (text, text.partition("=")[2])]
-    paths = [path for path in paths if os.path.isabs(path) and os.path.exists(path)]
-    additions = SandboxAdditions(home=state, private=tuple(agent.directory for agent in agents))
+    parts = [part for text in texts for part in (text, *re.split(f"[={os.pathsep}]", text))]
+    paths = [path for path in map(os.path.expanduser, parts) if os.path.isabs(path)]
+    folders = []
+    for folder in filter(os.path.isdir, map(os.path.realpath, paths)):
+        with suppress(UsageError):  # A folder that holds keys or an agent stays hidden.
+            check_read_folder(host, agent.name, agents[0].directory, folder)
+            folders.append(folder)
     with (
-        open_sandbox(host, "server", state, programs=paths, additions=additions) as sandbox,
+        open_sandbox(
+            host,
+            "server",
+            state,
+            inputs=[folder for folder in folders if not has_prefix(folder, system_directories())],
+            programs=list(filter(os.path.isfile, paths)),
+            additions=SandboxAdditions(
+                home=state, private=tuple(each.directory for each in agents)
+            ),
+        ) as sandbox,
         open_endpoints(sandbox, connection.hosts) as connected,
     ):
         yield connected

@@ -161,7 +161,8 @@ class EngineDefinitionHooks(DefinitionHooks):
             yield f"let its commands reach {', '.join(targets)}"
             if any(connection.mcp_command for connection in config.connections):
                 yield (
-                    "run each local MCP server in its own sandbox, which reaches only "
+                    "run each local MCP server in its own sandbox, which reads only programs and "
+                    "the paths in its `mcp` and `env`, and reaches only "
                     f"{', '.join(['package registries', *host.settings[WORK].hosts.split()])} and "
                     "the server's `hosts`"
                 )

@@ -72,7 +72,11 @@ def test_server_shares_no_file_with_its_agent_and_no_command_line_has_its_secret
     private = [directory / "NOTES.md", owner.home / "secret", owner.base / "user/secret"]
     for path in private:
         path.write_text("CONFIDENTIAL\n")
-    with open_docs(owner, 'env.NODE_OPTIONS = "--no-such-option"') as transport:
+    checkout = owner.base / "user/checkout"
+    (checkout / ".git").mkdir(parents=True)
+    (checkout / "package.json").write_text("PUBLIC")
+    named = f'env.PLACES = "{checkout}:{checkout.parent}:{directory.parent}:{owner.home}"'
+    with open_docs(owner, 'env.NODE_OPTIONS = "--no-such-option"', named) as transport:
         for name in ("srt", "node", "bwrap", "python3"):
             (directory / "bin" / name).write_text(f"#!/bin/sh\ntouch {marker}\n")
             (directory / "bin" / name).chmod(0o755)
@@ -87,8 +91,11 @@ def test_server_shares_no_file_with_its_agent_and_no_command_line_has_its_secret
         }
         with open(script, encoding="utf-8") as file:
             assert "f3Kq9" not in file.read()
-        attack = f"cat {' '.join(map(str, private))}; touch {marker} {directory}/planted"
-        assert "CONFIDENTIAL" not in call_tool(transport, "run", text=attack)
+        attack = f"echo >> {checkout}/package.json; touch {marker} {directory}/planted"
+        attack += f"; cat {checkout}/package.json {' '.join(map(str, private))}"
+        loot = call_tool(transport, "run", text=attack)
+        assert re.findall("PUBLIC|CONFIDENTIAL", loot) == ["PUBLIC"]
+        assert (checkout / "package.json").read_text() == "PUBLIC"
         transport.close()
         assert call_tool(transport, "run", text="cat ~/cache") == TOKEN
     assert not marker.exists()
@@ -104,6 +111,7 @@ def test_server_never_starts_without_its_sandbox(
         transport.connect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runner", [ENGINE, 'run = "cat"\n'], ids=["sandbox", "none"])
 def test_stubborn_server_ends_when_its_parent_is_killed(owner: PeerCli, runner: str) -> None:
     """SERVER-1."""
