@@ -223,7 +223,7 @@ def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
             with lab.open("plant") as bridge:
                 return int(homes.get_value(bridge, state_keys.TICK))
 
-        plant.add_agent("ben")
+        plant.add_agent("ben", "--export")
         poll(2)
         for text in ("the first fact", "the second fact"):
             insight_id = plant("knowledge", "add", text, "--as", "ben").stdout.strip()
