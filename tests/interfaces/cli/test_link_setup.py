@@ -130,7 +130,7 @@ def test_choice_at_linking_activates_no_other_edit(lab: Machine) -> None:
 @pytest.mark.costly
 def test_turn_that_was_promised_privacy_does_not_export(lab: Machine) -> None:
     """LINK-33."""
-    marks = []
+    marks: list[object] = []
 
     def share(turn: Turn) -> None:
         lab.add_agent("ada", "--export")
