@@ -9,11 +9,10 @@ import pytest
 
 from peer import Turn
 from peer.extensions.tasks.repository.copies import withholds_copies
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.tasks import add_task
 from soma_protocol.errors import HumanNeededError
 from tests.agents.conftest import make_team
+from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
 from tests.support.turns import OWNER, Team
 
@@ -44,10 +43,10 @@ def test_task_gets_only_what_is_granted_to_its_agent(make_team, tmp_path: Path) 
         team.configure("books", repositories=(str(shop),), hosts=hosts, **engine)
         team.api().send("books", "Go on.")
         team.run()
-        assert len(host.home[TaskStore].list_by_agent("books")) == len(hosts)
-    [task] = host.home[TaskStore].list_by_agent("books")
+        assert len(homes.list_agent_tasks(host, "books")) == len(hosts)
+    [task] = homes.list_agent_tasks(host, "books")
     assert not task.is_finished
-    assert withholds_copies(host, host.home[MergeQueueStore].get(task.code.queue), task)
+    assert withholds_copies(host, homes.get_merge_queue(host, task), task)
     team.configure("books", hosts=("db.example.org",), **engine)
     team.network.tick(OWNER)
-    assert host.home[TaskStore].get(task.id).state == "cancelled"
+    assert homes.get_task(host, task.id).state == "cancelled"

@@ -16,7 +16,6 @@ from peer.extensions.tasks.lifecycle.context_files import format_charter
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.permissions import check_calling_task
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.task_records import list_hidden_directories
 from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.worker.attempt import Attempt
@@ -65,7 +64,7 @@ def team(make_team) -> Team:
 
 
 def get_task(team: Team) -> Task:
-    [task] = team[OWNER].home[TaskStore].list_by_agent(AGENT)
+    [task] = homes.list_agent_tasks(team[OWNER], AGENT)
     return task
 
 
@@ -181,7 +180,7 @@ def test_task_waits_while_its_agent_is_stopped(team: Team, name: str, apply) -> 
     apply(team, stop)
     team.run()
     assert (run_ready_tasks(host), get_task(team).failed_attempts) == ([], 0)
-    assert not host.home[TaskStore].has_active_task(), "it must not keep the machine awake"
+    assert not homes.has_active_task(host), "it must not keep the machine awake"
     resume(team)
     team.run()
     assert run_ready_tasks(host) == [TEXT]

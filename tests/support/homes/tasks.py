@@ -335,3 +335,13 @@ def fail_transfer(owner: HomeOwner, task: Task, reason: str) -> None:
     """Record that the files of a task's latest attempt were refused."""
     with _get_home(owner).db.atomic():
         _get_home(owner)[TransferStore].set_error(task.id, TransferError(task.attempt, reason))
+
+
+def list_agent_tasks(owner: HomeOwner, name: str) -> list[Task]:
+    """Return the tasks that an agent has added, newest first."""
+    return _get_home(owner)[TaskStore].list_by_agent(name)
+
+
+def has_active_task(owner: HomeOwner) -> bool:
+    """Return whether a task would keep the machine awake."""
+    return _get_home(owner)[TaskStore].has_active_task()
