@@ -293,7 +293,7 @@ class _Document:
                 raise UsageError(
                     "a connection has one service", "set url for an HTTP API, or else mcp"
                 )
-        fields = {}
+        fields: dict[str, Any] = {}
         for key in sorted(table, key=list(CONNECTION_KEYS).index):
             annotation, example = CONNECTION_KEYS[key]
             with self._locate_errors("connections", name, key):

@@ -17,7 +17,7 @@ from tests.support.echoes import ENCODINGS, reveals
 from tests.support.engine_turns import NAME, EngineAgent
 from tests.support.peer_cli import PeerCli
 from tests.support.plaintext import read_own_feed
-from tests.support.servers.json_server import Json, serve_json
+from tests.support.servers.json_server import Json, Response, serve_json
 from tests.support.servers.raw_http import Request, build_response, serve_http
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -89,7 +89,7 @@ def test_hostile_model_finds_no_secret_in_any_file_process_reply_or_log(account:
             return build_response(encode(echo), link=f"<{request.target}>")
         return build_response(echo, 401)
 
-    replies = []
+    replies: list[Response] = []
     with (
         serve_http() as (other_url, stolen),
         serve_http(respond) as (url, calls),
