@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents.definition.config import load_agent_config, save_agent_config
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Party, classify
 from soma_protocol.messages import BODY_TYPES_BY_KIND
+from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 from tests.support.planting.trial import TRUSTED, Trial
 from tests.support.planting.world import AGENT, USER, World, open_world
@@ -80,6 +82,24 @@ def test_text_of_a_trusted_party_arrives_but_not_at_the_host(world: World) -> No
     for party, exit_name in product(TRUSTED, expected):
         assert expected[exit_name] <= trial.list_arrived(party, exit_name)
     assert trial.list_leaks() == []
+
+
+@pytest.mark.costly
+def test_text_of_an_unaccepted_sandboxed_agent_reaches_no_turn(world: World) -> None:
+    """CAUSE-21."""
+    home = world.peers[AGENT].home
+    with home.transaction():
+        save_agent_config(home, replace(load_agent_config(home), accept_from=()))
+    trial = Trial(world, Party.OWN_AGENT)
+    trial.plant_items(BODY_TYPES_BY_KIND)
+    trial.exits.take_turn()
+    arrivals = {
+        f"{marker.document} {marker.field}: {name}"
+        for marker, exits in trial.find_arrivals().items()
+        for name in exits
+        if name.startswith("turn")
+    }
+    assert sorted(arrivals) == []
 
 
 @pytest.mark.costly

@@ -127,7 +127,8 @@ class World(Network):
             directory = self.cli.base / AGENT
             directory.mkdir()
             with peer.home.transaction():
-                save_agent_config(peer.home, AgentConfig(directory=str(directory), command="cat"))
+                config = AgentConfig(directory=str(directory), command="cat", accept_from=("all",))
+                save_agent_config(peer.home, config)
                 homes.set_value(peer.home, state_keys.AGENT_ADDED_AT, self.clock.wall_ms())
         return peer
 
