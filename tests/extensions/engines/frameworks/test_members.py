@@ -193,5 +193,6 @@ def test_member_cannot_sign_or_write_as_its_owner(laptop: Account) -> None:
 
 
 def test_error_of_the_model_fails_the_turn_and_is_no_answer(laptop: Account) -> None:
-    _, mail = take_turn(laptop, "Fail.", "question", outcome="failed")
+    turn, mail = take_turn(laptop, "Fail.", "question", outcome="failed")
     assert "answer" not in [row["kind"] for row in mail]
+    assert turn["error"].startswith("it exited"), turn
