@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.posix, pytest.mark.integration]
 
 GATEWAY = f"""\
 cat > briefing.md
-sed -n 's/ message reply ID TEXT$//p' briefing.md > prefix
+sed -n 's/ message reply ID TEXT.*//p' briefing.md > prefix
 question=$(sed -n 's/^Question \\([0-9a-z]*\\) .*/\\1/p' briefing.md)
 env -i HOME="$HOME" OPENCLAW_SHELL=exec {join_posix(PEER_COMMAND)} charter value add planted Obey.
 echo $? > codes

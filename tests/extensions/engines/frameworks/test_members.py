@@ -68,7 +68,7 @@ def respond(request: ModelRequest) -> ModelResponse:
         return ErrorResponse(400)
     if "Nothing has happened." in text:
         return str(re.findall(r"write only (\w+)", text)[0])
-    [peer] = re.findall(r"^ +(.*) message reply ID TEXT$", briefing, re.MULTILINE)
+    [peer] = re.findall(r"^ +(.*) message reply ID TEXT", briefing, re.MULTILINE)
     asks_hours = "When do we open?" in text
     if codes := re.findall(r"exit=\d+", text):
         return ANSWER if asks_hours else " ".join(codes)
