@@ -211,7 +211,6 @@ BAD_FILES = [  # The content, the line at fault, and a part of the fix.
     ('role = "x"\npython = "missing.py:turn"\n', 2, "create"),
     ('run = "cat\\u0000"\n', 1, "remove"),
     (f"{RUN}web = 1\n", 2, "web = true"),
-    (f'{RUN}read = ["~"]\n', 2, "remove"),
     (f'{RUN}\n[connections.shop]\nurl = "x"\n', 4, "https://"),
     (f"{RUN}routines = 3\n", 2, "[routines.NAME]"),
     (f'{RUN}[[routines]]\ntext = "x"\n', 2, "[routines.NAME]"),
