@@ -8,6 +8,10 @@ from contextlib import suppress
 
 LAUNCHD_JOB_VARIABLE = "SOMA_LAUNCHD_JOB"  # Set for scheduled jobs, whose workers inherit it.
 
+# These expose the memory, terminals and sockets of other processes.
+PROCESS_FOLDERS = ("/proc", "/sys", "/dev/pts", "/run/user") if os.name == "posix" else ()
+SHARED_TEMPORARY_FOLDERS = ("/tmp", "/dev/shm") if os.name == "posix" else ()
+
 
 def get_user_id() -> int | None:
     """Return the effective user id, or None on Windows, where files have no numeric owner."""

@@ -27,10 +27,10 @@ from peer.home.storage.paths import get_home_root, get_share_directory, list_ide
 from peer.home.validation import check_utf8
 from peer.platform.drives import is_inside
 from peer.platform.shell import join_posix, split_script
+from peer.platform.system import PROCESS_FOLDERS, SHARED_TEMPORARY_FOLDERS
 from soma_protocol.errors import UsageError
 
 _MAX_LINKS = 40  # As in Linux.
-_SYSTEM_FOLDERS = ("/proc", "/sys", "/dev/pts", "/run/user")  # They expose other processes.
 
 
 def resolve_path(text: str, directory: str) -> str:
@@ -136,11 +136,11 @@ def resolve_read_folder(text: str, request: AgentRequest) -> str:
 def check_read_folder(host: LocalPeer, name: str, directory: str, folder: str) -> None:
     """Raise `UsageError` unless the agent `name`, which works in `directory`, may read a folder."""
     reserved = _list_secret_paths(host, name) | {directory: "the agent's own directory"}
-    reserved |= dict.fromkeys(_SYSTEM_FOLDERS if os.name == "posix" else (), "a system folder")
+    reserved |= dict.fromkeys(PROCESS_FOLDERS, "a system folder")
     remedy = "name a folder that holds only documents"
     _check_overlap(folder, reserved, remedy)
     # Other sandboxes keep their logins and sockets there.
-    for root in (tempfile.gettempdir(), "/tmp", "/dev/shm"):
+    for root in (tempfile.gettempdir(), *SHARED_TEMPORARY_FOLDERS):
         if is_inside(root, folder):
             raise UsageError(f"{folder} holds the temporary files of other programs", remedy)
 
