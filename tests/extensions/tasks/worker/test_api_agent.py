@@ -176,7 +176,7 @@ class CrashingRun(AgentRun):
                 file.write(b'{"finished": "recall", "ou')
             raise KilledError
 
-    async def call_tool(self, name: str, arguments: Json) -> ToolResult:
+    def call_tool(self, name: str, arguments: Json) -> ToolResult:
         self.calls.append((name, arguments))
         self.step()
         return ToolResult(f"{name} {arguments['turn']}")
