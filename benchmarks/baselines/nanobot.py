@@ -78,7 +78,7 @@ class Nanobot:
                 wait_until(lambda: is_listening(self._port), timeout_s=_TIMEOUT_S)
                 yield gateway.pid
             finally:
-                gateway.terminate()
+                gateway.kill()
 
     def ask_gateway(self, question: str) -> str:
         """Send a question through the WebSocket channel, and return all frames of the turn."""
