@@ -63,9 +63,3 @@ def is_permitted(agent: LocalPeer, connection: Connection, call: Call) -> bool:
     return any(matches_pattern(pattern, call) for pattern in connection.allow) or any(
         approved.call._replace(data=call.data) == call for approved in list_lasting_approvals(agent)
     )
-
-
-def may_change_unasked(agent: LocalPeer) -> bool:
-    """Return whether any call of an agent could change a service without an approval."""
-    connections = load_agent_config(agent.home).connections
-    return any(list_allowed_targets(agent, connection) for connection in connections)

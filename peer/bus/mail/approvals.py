@@ -24,8 +24,8 @@ from peer.trust.approvals.decisions import apply_decision, lock_decisions
 from peer.trust.approvals.kinds import REMOTE_KIND, ApprovalKind, load_kind
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.remote_members import find_encryption_key
-from peer.trust.members import find_epoch, has_left
-from peer.trust.policy import Party, classify, list_own_machines
+from peer.trust.members import find_epoch, has_left, is_stolen_key
+from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, UsageError
 from soma_protocol.file_encryption import (
@@ -96,7 +96,7 @@ def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
     """Return whether a key is valid for another machine of the user that has not left."""
     return (
         name in list_own_machines(peer)
-        and classify(peer, name, key) is Party.OWN_MACHINE
+        and not is_stolen_key(peer, peer.full_address(name), key or "")
         and not has_left(peer, peer.full_address(name))
     )
 
@@ -147,7 +147,8 @@ def _send_requests(
     """Queue one message for each new request, or else one with only the IDs."""
     address = peer.full_address(name)
     pairwise_key = derive_pairwise_key(derive_decryption_key(peer.signer), key)
-    for request in [*map(_describe_request, new)] or [None]:
+    described: list[OpenRequest | None] = [*map(_describe_request, new)]
+    for request in described or [None]:
         plaintext = canonical.encode(wire.dump(OpenRequests(ids=tuple(open_ids), new=request)))
         data = encrypt_file(pairwise_key, _build_context(peer, peer.address, address), plaintext)
         send_update(peer, address, PendingApprovals(ciphertext=canonical.encode_base64(data)))

@@ -18,7 +18,7 @@ from peer import (
     UsageError,
 )
 from peer.agents.connections import calls
-from peer.agents.connections.permissions import matches_pattern, may_change_unasked
+from peer.agents.connections.permissions import list_lasting_approvals, matches_pattern
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
 from peer.agents.definition.config import Connection
@@ -173,7 +173,7 @@ def test_held_call_is_made_once_after_approval_and_continues_the_turn(open_shop:
     assert answer.call is not None
     assert (answer.call.state, answer.call.status) == ("done", 200)
     assert "\n| receipt 1" in shop.team.prompts["clerk"][-1]
-    assert not may_change_unasked(shop.team["clerk"])
+    assert not list_lasting_approvals(shop.team["clerk"])
     with pytest.raises(UsageError):
         decide(shop.team[OWNER], request, approve=True)
 
@@ -216,13 +216,13 @@ def test_approval_for_good_covers_one_path_until_it_ends(open_shop: OpenShop, en
     team.run(3)
     assert [call.data for call in shop.calls] == [REFUND.data, "order=7"]
     assert ["/refunds/all" in request.text for request in shop.list_pending()] == [True]
-    assert may_change_unasked(team["clerk"])
+    assert list_lasting_approvals(team["clerk"])
     if ending == "revocation":
         [lasting] = [each for each in list_approvals(team[OWNER]) if each.state == "approved"]
         decide(team[OWNER], lasting, approve=False)
     else:
         shop.define(url="https://other.test")
-    assert not may_change_unasked(team["clerk"])
+    assert not list_lasting_approvals(team["clerk"])
 
 
 @pytest.mark.parametrize("fault", [NoReplyError("it closed the connection"), Killed()])

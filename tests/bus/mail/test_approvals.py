@@ -8,7 +8,13 @@ from peer.bus.mail import approvals
 from peer.bus.mail.send import send_items
 from peer.home.caller import Caller
 from peer.interfaces.views.action_items import list_action_items
-from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
+from peer.trust.approvals.decisions import (
+    apply_decision,
+    decide,
+    find_approval,
+    list_approvals,
+    list_pending,
+)
 from peer.trust.approvals.store import Approval
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import UserDecision
@@ -135,8 +141,6 @@ def test_request_that_is_too_long_to_send_can_only_be_denied_elsewhere(network: 
 def test_decision_is_applied_once_despite_a_kill(
     network: Network, monkeypatch: pytest.MonkeyPatch, is_applied_first: bool
 ) -> None:
-    apply_decision = approvals.apply_decision
-
     def die(*arguments, **options) -> None:
         if is_applied_first:
             apply_decision(*arguments, **options)
