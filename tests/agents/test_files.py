@@ -116,6 +116,8 @@ def test_command_passes_on_a_file_that_its_turn_has_in_the_home(
     server("tick")
     with server.open("books") as agent:
         turn = begin_turn(agent)
+        assert turn is not None
+        assert agent.folder is not None
         folder = Path(get_turn_folder(agent.folder, turn.id))
         [message] = build_briefing(agent, turn, str(folder / INPUTS_FOLDER)).messages
     variables = {"PEER_AGENT": agent.address, "PEER_TURN": str(folder / "turn.json")}
