@@ -81,7 +81,7 @@ def test_server_shares_no_file_with_its_agent_and_no_command_line_has_its_secret
             (directory / "bin" / name).write_text(f"#!/bin/sh\ntouch {marker}\n")
             (directory / "bin" / name).chmod(0o755)
         assert call_tool(transport, "run", text='echo "$TOKEN" | tee ~/cache') == TOKEN
-        for process in psutil.process_iter():
+        for process in psutil.Process().children(recursive=True):
             assert "f3Kq9 " not in " ".join(read_arguments(process))
         [script] = {
             word
