@@ -322,7 +322,7 @@ def _list_modules(noun: str, first: str = "") -> Iterator[tuple[str, str]]:
         directory = os.path.join(directory, "operations")  # noqa: PLW2901
         for name in (name for name in _list_names(directory) if noun in ("", name)):
             verbs = sorted(_list_names(os.path.join(directory, name)), key=first.__ne__)
-            for parts in [(name, verb) for verb in verbs] or [(name,)]:
+            for parts in [[name, verb] for verb in verbs] or [[name]]:
                 path = f"{os.path.join(directory, *parts)}.py"
                 yield ".".join([package, "operations", *parts]), path
 
