@@ -15,12 +15,12 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from functools import cached_property
+from typing import NamedTuple
 
 from peer.home.agent_facts import NO_SANDBOX, list_accepted_senders, list_rights
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row
-from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Member, Roster
@@ -28,6 +28,15 @@ from soma_protocol.messages import Answer, Completion, Note, Question
 from soma_protocol.page import ALL
 
 SENDER_KIND = "sender"
+
+
+class SenderDecision(NamedTuple):
+    """The fields of the owner's approval or denial of a sender, as in `Approval`."""
+
+    id: str
+    state: str
+    reason: str
+    details: Row
 
 
 class SenderFilter:
@@ -82,7 +91,7 @@ class SenderFilter:
             "rights": self.rights,
         }
 
-    def find_decision(self, sender: Member) -> Approval | None:
+    def find_decision(self, sender: Member) -> SenderDecision | None:
         """Return the owner's decision about a sender, unless the agent has gained rights since."""
         holder = self.describe_scope(sender)["sender"]
         for decision in self._decisions:
@@ -92,14 +101,19 @@ class SenderFilter:
                 return decision
         return None
 
-    def list_decisions(self) -> list[Approval]:
+    def list_decisions(self) -> list[SenderDecision]:
         """Return the decisions that are in effect."""
         senders = (self.find_agent(each.details["sender"][0]) for each in self._decisions)
         return [*filter(None, map(self.find_decision, filter(None, senders)))]
 
     @cached_property
-    def _decisions(self) -> list[Approval]:
-        return self._home[ApprovalStore].select(kind=SENDER_KIND)
+    def _decisions(self) -> list[SenderDecision]:
+        # `peer.trust.approvals` depends on the policy, so its store cannot be imported here.
+        sql = "SELECT id, state, reason, details FROM approval WHERE kind = ?"
+        rows = self._home.db.read(sql, SENDER_KIND)
+        return [
+            SenderDecision(id, state, reason, json.loads(data)) for id, state, reason, data in rows
+        ]
 
     def _announces_no_sandbox(self, sender: Member) -> bool:
         neighbour = self._home.neighbours.all().get(sender.name)

@@ -21,7 +21,7 @@ from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
-from peer.trust.approvals.store import Approval
+from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from peer.trust.senders import SENDER_KIND, SenderFilter
@@ -163,7 +163,8 @@ class SenderApprovals(ApprovalKind):
         for agent in iter_hosted_agents(self.peer):
             yield from _list_open_requests(self.peer, agent)
             for decision in _build_filter(agent).list_decisions():
-                yield replace(decision, sender=self.peer.name)
+                for row in agent.home[ApprovalStore].select(id=decision.id):
+                    yield replace(row, sender=self.peer.name)
 
     def decide(self, approval: Approval) -> None:
         """Store the decision in the recipient's home, whose next tick applies it."""
