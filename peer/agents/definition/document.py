@@ -15,7 +15,6 @@ from difflib import get_close_matches
 from itertools import starmap
 from typing import Any
 
-from peer.agents.connections.transport import MCP_TRANSPORTS
 from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig, Connection, Routine
 from peer.agents.definition.connections import (
@@ -28,7 +27,7 @@ from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_d
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
 from peer.agents.definition.keys import list_keys
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
-from peer.home.extension_points import list_hooks
+from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.home.schedule import NEVER, parse_schedule
 from peer.home.validation import check_utf8, validate_text
 from peer.platform.encoding import decode_text
@@ -302,7 +301,7 @@ class _Document:
         connection = Connection(name=name, **fields)
         previous = self._request.previous
         with self._locate_errors("connections", name, "mcp"):
-            if "mcp" in table and not MCP_TRANSPORTS.list_names():
+            if "mcp" in table and not ExtensionPoint[object]("transports").list_names():
                 raise UsageError(
                     "no installed extension reaches MCP servers",
                     "install `engines`, or remove this connection",

@@ -99,7 +99,7 @@ class TurnServer:
         """Return the `result` or the `error` for anything but a valid call of a tool."""
         match request:
             case {"method": "initialize", "params": {"protocolVersion": version}}:
-                result = {
+                result: Json = {
                     "protocolVersion": (
                         version if version in _PROTOCOL_VERSIONS else _PROTOCOL_VERSIONS[-1]
                     ),

@@ -142,10 +142,15 @@ def test_call_that_outlives_its_turn_cannot_act(locator: Locator) -> None:
 
 def test_blocked_call_holds_up_no_other(locator: Locator) -> None:
     is_released = Event()
+
+    def release(arguments: object) -> dict[str, bool]:
+        is_released.set()
+        return {"isError": False}
+
     server = build_server(
         locator,
         wait=lambda arguments: {"isError": not is_released.wait(30)},
-        release=lambda arguments: {"isError": bool(is_released.set())},
+        release=release,
     )
     replies = exchange(server, build_call("wait"), build_call("release"))
     assert [reply["result"]["isError"] for reply in replies] == [False, False]

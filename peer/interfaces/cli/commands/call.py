@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterator
 
 import click
@@ -78,8 +79,7 @@ def command(
 
 def _print_body(text: str) -> None:
     """Print a body unchanged for a program, and without control characters for a terminal."""
-    stdout = click.get_text_stream("stdout")
-    if is_terminal(stdout):
+    if is_terminal(sys.stdout):
         text = "\n".join(map(output.sanitize_text, text.splitlines()))
     click.echo(text, nl=bool(text) and not text.endswith("\n"), color=True)
 
