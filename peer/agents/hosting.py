@@ -374,6 +374,8 @@ def _store_config(host: LocalPeer, database: Home, definition: Definition) -> No
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
         state.put(state_keys.AGENT_DEFINITION, definition.content)
+        for name in state.list_suffixes(state_keys.CONNECTION_PROBLEM):
+            state.delete(state_keys.CONNECTION_PROBLEM[name])  # The next use reports it again.
         database[TurnStore].set_review_due(is_due=True)
         sync_routines(database, host.settings.schedule.zone, host.clock.wall_ms())
         if previous is None:

@@ -10,6 +10,7 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
+from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.definition.config import dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, list_risks
@@ -67,6 +68,8 @@ class AgentSummary(JsonModel):
             It is "" for an agent of another machine.
         missing_secrets: The keys of the secrets that its connections lack. There are none for an
             agent of another machine.
+        connection_problems: Likewise, a sentence with the fix for each connection whose last use
+            has failed for another reason.
     """
 
     name: str
@@ -88,6 +91,7 @@ class AgentSummary(JsonModel):
     guest_messages: int = 0
     pending_edit: str = ""
     missing_secrets: Sequence[str] = ()
+    connection_problems: Sequence[str] = ()
 
 
 @record
@@ -198,6 +202,7 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
                 find_allowed_ids(agent, Action.SHOW_TEXT, direct, is_accepted=True)
             )
             pending_edit = find_pending_edit(agent.home)
+            broken = _list_connection_problems(agent)
             missing = load_agent_config(agent.home).list_missing_keys(
                 load_connection_secrets(folder)
             )
@@ -206,7 +211,11 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
         return _summarize(name, host, status, is_local=True)
     summary = _summarize(name, host, status, is_local=True)
     return replace(
-        summary, guest_messages=guest_count, pending_edit=pending_edit, missing_secrets=missing
+        summary,
+        guest_messages=guest_count,
+        pending_edit=pending_edit,
+        missing_secrets=missing,
+        connection_problems=() if missing else broken,
     )
 
 
@@ -225,6 +234,14 @@ def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) 
     )
 
 
+def _list_connection_problems(agent: LocalPeer) -> list[str]:
+    state, keys = agent.home.state, state_keys.CONNECTION_PROBLEM
+    return [
+        f"the connection {name} failed when last used: {state.get(keys[name])}"
+        for name in state.list_suffixes(keys)
+    ]
+
+
 def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
     """Return a local agent's configuration, grants, routines, waiting work and omissions."""
     from peer.agents.turns import senders  # `peer status` imports this module.
@@ -237,16 +254,20 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     if summary.pending_edit:
         omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
     omissions += (describe_missing_secret(agent.name, key) for key in summary.missing_secrets)
-    for connection in config.connections:
-        problem = agent.home.state.get(state_keys.CONNECTION_PROBLEM[connection.name])
-        if problem and not summary.missing_secrets:
-            omissions.append(f"the connection {connection.name} failed when last used: {problem}")
+    omissions += summary.connection_problems
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
     omissions += senders.list_omissions(agent)
     return dump_agent_config(config) | {
         "zone": agent.settings.schedule.zone,
-        "grants": [*describe_grants(host, config, config), *senders.list_grants(agent)],
+        "grants": [
+            *describe_grants(host, config, config),
+            *senders.list_grants(agent),
+            *(
+                f"let it make every {format_target(call.call)} on {call.connection}, as approved"
+                for call in list_lasting_approvals(agent)
+            ),
+        ],
         "risks": list(list_risks(config)),
         "routines": list_routines(agent),
         "waiting": list_waiting_work(agent),

@@ -408,7 +408,7 @@ def _call_function(
     except SystemExit as error:
         outcome = error
     if isinstance(outcome, CallPendingError):
-        result = TurnResult()
+        result = TurnResult(is_suspended=True)
     elif isinstance(outcome, BaseException):
         result = TurnResult(error=repr(outcome))
     else:

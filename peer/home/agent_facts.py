@@ -75,8 +75,12 @@ def is_unconfined_agent(home: Home) -> bool:
 
 
 def list_rights(home: Home) -> list[str]:
-    """Return `describe_rights` for an agent. Raise `ValueError` for any other peer."""
-    return describe_rights(_load_fields(home))
+    """Return an agent's `describe_rights` and its approvals for good, or raise `ValueError`."""
+    rights = describe_rights(fields := _load_fields(home))
+    if fields["connections"] and rights != [NO_SANDBOX]:
+        sql = "SELECT DISTINCT rtrim(method || ' ' || path), connection FROM call WHERE is_lasting"
+        rights += [f"`{target}` on {name} unasked" for target, name in sorted(home.db.read(sql))]
+    return rights
 
 
 def describe_rights(fields: Mapping[str, Any]) -> list[str]:
@@ -85,7 +89,8 @@ def describe_rights(fields: Mapping[str, Any]) -> list[str]:
         return [NO_SANDBOX]
     rights = ["the web"] if fields["reads_web"] else []
     for connection in fields["connections"]:
-        rights.append(f"the connection {connection['name']}")
+        address = connection["url"] or connection["mcp_url"] or " ".join(connection["mcp_command"])
+        rights.append(f"the connection {connection['name']} ({address})")
         rights += [
             f"`{pattern}` on {connection['name']} unasked" for pattern in connection["allow"]
         ]

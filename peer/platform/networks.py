@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
-import psutil
-
 
 def list_own_networks() -> Iterator[IPv4Network | IPv6Network]:
     """Yield each interface's network. With IPv6, even a home's router has a global address."""
+    import psutil
+
     for entries in psutil.net_if_addrs().values():
         for entry in entries:
             with suppress(ValueError):  # An interface also has a hardware address.

@@ -92,9 +92,10 @@ class SimulatedServices:
         """Return the wall-clock time at which the owner decides about each waiting call, by id."""
         causes = {cause.subject: cause for cause in agent.home[TurnStore].list_causes("awaited")}
         return {
-            call.id: causes[call.id].added_at + DECISION_DELAY_MS
+            call.id: cause.added_at + DECISION_DELAY_MS
             for call in agent.home[CallStore].list_open()
-            if call.id in causes and self._stand_ins[call.connection].owner != "ignores"
+            if (cause := causes.get(call.get_subject(call.journal_id)))
+            if self._stand_ins[call.connection].owner != "ignores"
         }
 
     def decide_calls(self, agent: LocalPeer) -> None:

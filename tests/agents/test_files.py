@@ -17,6 +17,7 @@ from peer.agents.runner.lifecycle import begin_turn
 from peer.bus.delivery import download
 from peer.home.caller import TURN_PROGRAM
 from soma_protocol.errors import HumanNeededError, SecretError, SomaError, UsageError
+from tests.support import homes
 from tests.support.agent_machines import create_laptop
 from tests.support.turns import OWNER, Team
 
@@ -259,7 +260,7 @@ def test_engine_attaches_its_own_files_granted_ones_and_those_of_an_earlier_turn
 
     def clerk(turn: Turn) -> None:
         if turn.messages[0].text == "Return it.":
-            received = save_to_inputs(turn.peer.local, turn.peer.home.messages.get(earlier.ids[0]))
+            received = save_to_inputs(turn.peer.local, homes.get_message(turn.peer, earlier.ids[0]))
             turn.send(OWNER, "All three.", attachments=["own", tmp_path / "shop/bill", *received])
 
     team = make_team(clerk=clerk)

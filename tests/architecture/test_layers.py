@@ -393,7 +393,9 @@ def list_loaded_modules(sources: list[Source]) -> set[str]:
 @pytest.mark.integration
 def test_importing_every_module_loads_no_slow_library(sources: list[Source]) -> None:
     """Importing pydantic alone takes six times as long as starting the interpreter."""
-    assert not list_loaded_modules(sources) & SLOW_LIBRARIES
+    # This package is built on the MCP SDK. It is loaded by name, so no other module may import it.
+    others = [source for source in sources if "/engines/mcp_client/" not in source.path]
+    assert not list_loaded_modules(others) & SLOW_LIBRARIES
 
 
 @pytest.mark.integration

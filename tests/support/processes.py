@@ -79,6 +79,11 @@ def find_processes(*arguments: object, **variables: object) -> list[psutil.Proce
     return _select_processes(matches)
 
 
+def list_all_processes() -> list[psutil.Process]:
+    """Return every other running process of the machine, for inspection only."""
+    return _select_processes(lambda pid: True)
+
+
 def _select_processes(matches: Callable[[int], bool]) -> list[psutil.Process]:
     processes = []
     for pid in set(psutil.pids()) - {os.getpid()}:

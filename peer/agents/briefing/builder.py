@@ -342,6 +342,7 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[RecentTurn]
             **_describe_turn(turn._replace(summary=f"{turn.error} {turn.summary}".strip())),
             received=_list_received(peer, turn),
             sent=_list_sent(peer, turn, _PARAGRAPH_CHARS if turn in continued else _LINE_CHARS),
+            calls=_list_calls(peer, turn),
             is_continued=turn in continued,
             routine=json.loads(turn.causes)[0].get("routine", ""),
             cancelled=_list_cancelled_actions(peer, turn),
@@ -353,6 +354,15 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[RecentTurn]
 def _list_own_entries(peer: LocalPeer, turn: TurnRecord) -> list[JournalEntry]:
     entries = peer.home[JournalStore].list_entries(turn.journal_id)
     return [entry for entry in entries if entry.turn_id == turn.id]
+
+
+def _list_calls(peer: LocalPeer, turn: TurnRecord) -> list[str]:
+    entries = [entry for entry in _list_own_entries(peer, turn) if entry.kind == CALL]
+    return [
+        f"Call {one_line(entry.text, _LINE_CHARS)}."
+        f" Result: {one_line(entry.result or 'unknown', 2 * _LINE_CHARS)}"
+        for entry in entries[-MAX_ENTRIES:]
+    ]
 
 
 def _list_cancelled_actions(peer: LocalPeer, turn: TurnRecord) -> list[str] | None:

@@ -158,6 +158,7 @@ class RecentTurn(PastTurn):
     Attributes:
         received: The last notes and alerts that it has handled.
         sent: The last items that it has sent.
+        calls: One line about each of its last changing calls, with the outcome.
         is_continued: Whether the present turn continues it.
         routine: The name of its routine, or "".
         cancelled: None, or if the owner has cancelled it, the texts of its last other actions.
@@ -165,6 +166,7 @@ class RecentTurn(PastTurn):
 
     received: Sequence[QuotedMessage]
     sent: Sequence[SentItem]
+    calls: Sequence[str]
     is_continued: bool
     routine: str
     cancelled: Sequence[str] | None

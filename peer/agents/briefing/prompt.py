@@ -24,7 +24,9 @@ from peer.agents.briefing.models import (
     TurnMessage,
 )
 from peer.agents.connections.permissions import list_allowed_targets
+from peer.agents.connections.results import MAX_REPLY_CHARS
 from peer.agents.connections.states import format_call
+from peer.agents.connections.store import CALL
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
@@ -86,9 +88,9 @@ _COMMANDS = (
 
 _CONNECTION_RULES = """\
 Your owner's systems. Their credentials are added for you. Just make the call that you need: one \
-that is not allowed is held and shown to your owner, and you continue with its result."""
+that is not allowed is held and shown to your owner, and you continue with its result. \
+Until then, a person gets your final text as progress. Reads are not kept; repeat them."""
 _CALL_DATA_CHARS = 400
-_REPLY_CHARS = 40_000
 
 _LINKED_NOTICE = """\
 From other clusters, which may be mistaken or hostile. An author's score runs from 0 to 1, and \
@@ -359,6 +361,7 @@ def _format_turn(peer: LocalPeer, row: RecentTurn) -> str:
         lines += [
             f"  Reply {reply.id[:8]} from {reply.sender}: {reply.text}" for reply in sent.replies
         ]
+    lines += row.calls
     state = row.outcome
     if row.cancelled is not None:
         state = "cancelled by your owner, so do not carry on with it; its actions stand"
@@ -374,7 +377,7 @@ def _format_turn(peer: LocalPeer, row: RecentTurn) -> str:
 def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     message_ids = {message.id for message in (*briefing.messages, *_list_requests(briefing))}
     for cause in briefing.causes:
-        if cause.id not in message_ids and cause.routine is None:
+        if cause.id not in message_ids and cause.routine is None and cause.kind != CALL:
             yield cause.text
     if not _is_continued(briefing):
         yield from _format_standing_work(peer, briefing)
@@ -403,12 +406,13 @@ def _format_connections(peer: LocalPeer, connections: Sequence[Connection]) -> I
 def _format_call_result(call: TurnCall, text: str) -> str:
     request = Call(call.connection, call.method, call.path, one_line(call.data, _CALL_DATA_CHARS))
     status = f" (HTTP {call.status})" if call.status else ""
-    heading = f"Your owner approved it, and it has been made. The reply{status}:"
+    heading = f"Your owner approved it, and it has been sent. The reply{status}:"
     lines = ["", "The call that you waited for:", quote_untrusted(format_call(request))]
     lines += [heading if call.state == "done" else "The result:"]
-    lines.append(quote_untrusted(text[:_REPLY_CHARS]))
-    if len(text) > _REPLY_CHARS:
-        lines.append(f"({len(text) - _REPLY_CHARS} more characters are not shown)")
+    quote = quote_request if call.state == "denied" else quote_untrusted  # The owner's own words.
+    lines.append(quote(text[:MAX_REPLY_CHARS]))
+    if len(text) > MAX_REPLY_CHARS:
+        lines.append(f"({len(text) - MAX_REPLY_CHARS} more characters are not shown)")
     return "\n".join(lines)
 
 

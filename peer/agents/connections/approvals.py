@@ -98,7 +98,7 @@ def report_problem(agent: LocalPeer, connection: str, error: SomaError) -> bool:
 
 
 def clear_problem(agent: LocalPeer, connection: str) -> None:
-    """Record that a connection works, so that its next failure is reported."""
+    """Record that a connection works or may be repaired, so that its next failure is reported."""
     if agent.home.state.has(key := state_keys.CONNECTION_PROBLEM[connection]):
         with agent.home.transaction(durable=False):
             agent.home.state.delete(key)
@@ -124,7 +124,8 @@ def decide_call(
         if current is None or (current.state, current.send_count) != (call.state, call.send_count):
             raise UsageError("this call has already been decided", "see `peer approve`")
         decided = current._replace(state="approved" if approve else "denied", reason=reason)
-        save_call(agent, decided._replace(is_approved=approve, is_lasting=approve and is_lasting))
+        is_lasting = current.is_lasting or (approve and is_lasting)
+        save_call(agent, decided._replace(is_approved=approve, is_lasting=is_lasting))
 
 
 def _describe_scope(call: StoredCall) -> str:
@@ -137,7 +138,9 @@ def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appro
         text = f"{text[:MAX_HELD_CHARS]}\n[{len(text) - MAX_HELD_CHARS} more characters]"
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
-        summary = f"{agent.name} got no reply from {call.connection}; send the call AGAIN?"
+        summary = (
+            f"{agent.name} got no reply from {call.connection}, and asks to send the call AGAIN"
+        )
     request = build_request(
         host,
         CALL,
@@ -156,9 +159,9 @@ def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appro
 def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
     summary = f"{agent.name} may change something in {call.connection} without asking"
     subject = f"{agent.name}/{call.id}/lasting"
-    return replace(
-        build_request(host, CALL, subject, summary, _describe_scope(call)), state="approved"
-    )
+    request = build_request(host, CALL, subject, summary, _describe_scope(call))
+    note = f"to revoke it: peer approve {request.id} --deny"
+    return replace(request, state="approved", notes=(note,))
 
 
 class CallApprovals(ApprovalKind):

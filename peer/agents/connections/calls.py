@@ -2,7 +2,7 @@
 
 A read is sent as it is. A changing call is first compared with the stored ones (CALL-3):
 
-1. If an identical call is open, in any journal, the caller gets its state.
+1. If an identical call is open, in any journal, the caller gets its state, and awaits it.
 2. If an earlier attempt has made an identical one, the caller gets its result, once.
 3. It is held if the owner has not permitted it, or if it could repeat an earlier call in other
    words.
@@ -31,6 +31,8 @@ from peer.agents.connections.results import CallResult
 from peer.agents.connections.secrets import mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
+    MAX_JOURNAL_CHARS,
+    await_call,
     describe_outcome,
     find_withdrawal_reason,
     format_call,
@@ -64,7 +66,6 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, Usa
 
 MAX_DATA_CHARS = 1_000_000
 MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in requests.
-_MAX_JOURNAL_CHARS = 2_000
 _UNAUTHORIZED = 401
 _NO_REPLY = Reply("")
 _REWORDED = "it could repeat an earlier call of this request in other words"
@@ -80,12 +81,15 @@ class Attempt:
         turn_id: The turn.
         session: The id of the engine's conversation, if it has resumed one.
         matched_ids: The changing calls whose results or states it has been given.
+        repeatable_ids: Those of them for which it may have stopped waiting. An identical call is
+            then its retry, and gets the recorded result once.
         has_pending_call: Whether it has been told to wait for one of them.
     """
 
     turn_id: int
     session: str = ""
     matched_ids: set[str] = field(default_factory=set)
+    repeatable_ids: set[str] = field(default_factory=set)
     has_pending_call: bool = False
 
 
@@ -164,7 +168,7 @@ class ConnectionClient:
         if stored.state == "sending":
             stored, reply = self._send_stored(stored)
         announce_calls(agent)
-        result = _build_result(stored, stored.journal_id)
+        result = _build_result(stored)
         return result._replace(images=reply.images, headers=reply.headers)
 
     def send_approved(self, call_id: str) -> None:
@@ -259,35 +263,40 @@ class ConnectionClient:
         # A loop that made the same call three times gets the results in their order.
         unmatched = [stored for stored in identical if stored.id not in attempt.matched_ids]
         stored = min(unmatched or identical, key=lambda entry: entry.entry_id)
+        attempt.repeatable_ids.discard(stored.id)
+        is_open = stored.state in OPEN_STATES
         if stored.journal_id == turn.journal_id:
             agent.home[JournalStore].mark_replayed(stored.entry_id, turn.id)
-        if stored.state not in OPEN_STATES:
-            store.save(stored._replace(turn_id=turn.id))
-            cause = agent.home[TurnStore].find_cause(CALL, stored.id)
-            if cause and cause.turn_id is None and "settle" in TRANSITIONS[cause.state]:
-                apply_event(agent, cause, "settle")  # No continuation has to deliver it.
-        return _build_result(stored, turn.journal_id)._replace(is_replayed=True)
+            if not is_open:
+                store.save(stored._replace(turn_id=turn.id))
+        cause = agent.home[TurnStore].find_cause(CALL, stored.get_subject(turn.journal_id))
+        if is_open:
+            await_call(agent, stored, turn.id, turn.journal_id)
+        elif cause and cause.turn_id is None and "settle" in TRANSITIONS[cause.state]:
+            apply_event(agent, cause, "settle")  # No continuation has to deliver it.
+        return _build_result(stored)._replace(is_replayed=True)
 
     def _may_replay(self, stored: StoredCall, turn: TurnRecord, attempt: Attempt) -> bool:
         if stored.state in (*OPEN_STATES, "denied") or stored.is_in_doubt:
             return True
-        if stored.state != "done" or stored.id in attempt.matched_ids:
+        if stored.state != "done" or stored.id in attempt.matched_ids - attempt.repeatable_ids:
             return False
         # Another part of a split batch, which has succeeded, keeps its calls for itself.
-        return turn.is_continuation or stored.is_approved or not self._has_succeeded(stored)
+        return turn.is_continuation or stored.is_approved or not self._has_finished(stored)
 
-    def _has_succeeded(self, stored: StoredCall) -> bool:
+    def _has_finished(self, stored: StoredCall) -> bool:
+        """Return whether the last turn that had a call ran to its end, and will not run again."""
         turn = self._agent.home[TurnStore].find_turn(stored.turn_id)
-        return turn is not None and turn.outcome == "done"
+        return turn is not None and turn.outcome == "done" and not turn.is_suspended
 
     def _could_repeat(self, call: Call, turn: TurnRecord, attempt: Attempt) -> bool:
         """Return whether a call could be an earlier one of its journal in other words."""
         for stored in self._agent.home[CallStore].list_in_journal(turn.journal_id):
             if stored.connection != call.connection:
                 continue
-            if stored.is_in_doubt and stored.call._replace(data=call.data) == call:
+            if stored.is_in_doubt and _get_endpoint(stored.call) == _get_endpoint(call):
                 return True
-            is_matched = stored.id in attempt.matched_ids or self._has_succeeded(stored)
+            is_matched = stored.id in attempt.matched_ids or self._has_finished(stored)
             is_remembered = attempt.session and stored.session == attempt.session
             has_effect = stored.send_count or stored.state in OPEN_STATES
             if has_effect and not (is_matched or is_remembered):
@@ -311,7 +320,7 @@ class ConnectionClient:
                 f"the call needs approval, but {MAX_OPEN_CALLS} already wait for that",
                 "end your turn, and make it when they are decided",
             )
-        text = truncate(format_call(call), _MAX_JOURNAL_CHARS)
+        text = truncate(format_call(call), MAX_JOURNAL_CHARS)
         stored = StoredCall(
             canonical.encode_base32(agent.entropy.random_bytes(16)),
             turn.journal_id,
@@ -369,9 +378,11 @@ class ConnectionClient:
         name = self._connection.name
         masked = SomaError(self._mask(error.problem), self._mask(error.remedy))
         is_told = report_problem(self._agent, name, masked)
-        advice = "your owner has been told" if is_told else "tell your owner"
-        remedy = f"{advice}: {masked.remedy}" if masked.remedy else advice
-        return NotSentError(f"{name} does not work: {masked.problem}", remedy)
+        advice = "Your owner has been told" if is_told else "Tell your owner"
+        return NotSentError(
+            f"{name} does not work: {masked}. {advice}. A repair does not wake you, so say what"
+            " is left to do"
+        )
 
     def _mask(self, text: str) -> str:
         masked = SecretDetector().mask(mask_secrets(self._agent, text))
@@ -391,14 +402,17 @@ def _read_orders(agent: LocalPeer) -> None:
         read_local_documents(agent)
 
 
-def _build_result(call: StoredCall, journal_id: int) -> CallResult:
+def _get_endpoint(call: Call) -> tuple[str, str]:
+    return call.method, call.path.partition("?")[0]
+
+
+def _build_result(call: StoredCall) -> CallResult:
     return CallResult(
         call.state,
         call.reply if call.state == "done" else describe_outcome(call),
         call.id,
         call.status,
         bool(call.is_error),
-        is_awaited=call.state in OPEN_STATES and call.journal_id == journal_id,
     )
 
 

@@ -40,11 +40,13 @@ _MAX_REQUEST_BYTES = 16 * MAX_DATA_CHARS  # JSON may need twelve bytes for a cha
 _BACKLOG = 64
 _REQUEST_TIMEOUT_S = 10
 _STOP_TIMEOUT_S = 6
+_PATIENCE_MS = 25_000  # After this, an engine may have timed out without closing the channel.
 _ERRORS = {
     kind.__name__: kind for kind in (UsageError, NotFoundError, HumanNeededError, NotSentError)
 }
 
-_Request = tuple[Channel, Call]  # A call without a method asks for the connection's tools.
+# With the monotonic time of its arrival. A call without a method asks for the connection's tools.
+_Request = tuple[Channel, Call, int]
 
 
 class Gateway:
@@ -60,6 +62,7 @@ class Gateway:
         self._token = agent.entropy.random_bytes(16).hex()
         self._connections = {connection.name: connection for connection in connections}
         self._workers: dict[str, tuple[Thread, SimpleQueue[_Request | None]]] = {}
+        self._queued_calls: list[Call] = []
         self._is_closing = False
 
     @contextmanager
@@ -104,7 +107,9 @@ class Gateway:
                 token, *fields = json.loads(channel.recv_bytes(_MAX_REQUEST_BYTES))
                 call = Call(*map(str, fields))
                 if hmac.compare_digest(token, self._token) and call.connection in self._connections:
-                    self._get_queue(call.connection).put((channel, call))
+                    self._queued_calls.append(call)
+                    received_ms = self._agent.clock.monotonic_ms()
+                    self._get_queue(call.connection).put((channel, call, received_ms))
                     stack.pop_all()
 
     def _get_queue(self, name: str) -> SimpleQueue[_Request | None]:
@@ -124,12 +129,16 @@ class Gateway:
             opener = partial(open_transport, agent, stack.enter_context(open_host(agent)))
             client = stack.enter_context(closing(ConnectionClient(agent, connection, opener)))
             while (request := queue.get()) is not None:
-                with request[0] as channel, suppress(OSError, EOFError):
+                channel, call, received_ms = request
+                self._queued_calls.remove(call)
+                with channel, suppress(OSError, EOFError):
                     # A caller that has given up may try again, so its call must not be made.
                     if not (self._is_closing or channel.poll()):
-                        self._answer(client, channel, request[1])
+                        self._answer(client, channel, call, received_ms)
 
-    def _answer(self, client: ConnectionClient, channel: Channel, call: Call) -> None:
+    def _answer(
+        self, client: ConnectionClient, channel: Channel, call: Call, received_ms: int
+    ) -> None:
         attempt = self.attempt
         try:
             value = client.make_call(call, attempt) if call.method else client.connect()
@@ -137,11 +146,15 @@ class Gateway:
             reply = {"error": [type(error).__name__, error.problem, error.remedy]}
             channel.send_bytes(json.dumps(reply).encode())
             return
+        is_late = self._agent.clock.monotonic_ms() - received_ms > _PATIENCE_MS
+        may_be_retried = is_late or call in self._queued_calls
         if isinstance(value, CallResult) and value.state in OPEN_STATES:
             attempt.has_pending_call = True
         channel.send_bytes(json.dumps({"value": value}).encode())
         if isinstance(value, CallResult) and value.id:  # Only a delivered result counts.
             attempt.matched_ids.add(value.id)
+            if may_be_retried:
+                attempt.repeatable_ids.add(value.id)
 
     def _stop_workers(self) -> None:
         for _, queue in self._workers.values():

@@ -10,6 +10,12 @@ from peer.agents.definition.config import Connection, load_agent_config
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError
 
+MAX_REPLY_CHARS = 40_000  # For a model. Claude Code refuses a result of over 25,000 tokens.
+WAIT_ADVICE = (
+    "do not make it again in any form. Do what does not depend on it, and end your turn; you"
+    " continue with its result"
+)
+
 
 class CallResult(NamedTuple):
     """The outcome of a call, without secrets.
@@ -21,7 +27,6 @@ class CallResult(NamedTuple):
         status: The HTTP status code, or 0.
         is_error: Whether the reply reports a failure.
         is_replayed: Whether it is the result of an earlier, identical call.
-        is_awaited: Whether a continuation of this turn gets the result of an open call.
         images: The images in the reply of an MCP server, as content blocks. They are not recorded.
         headers: The reply's HTTP headers about paging and waiting. They are not recorded either.
     """
@@ -32,24 +37,14 @@ class CallResult(NamedTuple):
     status: int = 0
     is_error: bool = False
     is_replayed: bool = False
-    is_awaited: bool = False
     images: Sequence[Mapping[str, Any]] = ()
     headers: Sequence[tuple[str, str]] = ()
-
-    def describe_wait(self) -> str:
-        """Return the instruction for the caller of an open call."""
-        if self.is_awaited:
-            return (
-                "do not make it again in any form. Do what does not depend on it, and end your"
-                " turn; you continue with its result"
-            )
-        return "it belongs to an earlier request, which gets its result. Do not make it again"
 
     def check(self) -> None:
         """Raise `CallPendingError` or `CallError`, unless the call has succeeded."""
         if self.state in OPEN_STATES:
             problem = f"call {self.id[:8]}: {self.text.removesuffix('.')}"
-            raise CallPendingError(problem, self.describe_wait())
+            raise CallPendingError(problem, WAIT_ADVICE)
         if self.state != "done" or self.is_error:
             raise CallError(self)
 
@@ -57,7 +52,7 @@ class CallResult(NamedTuple):
 class CallPendingError(HumanNeededError):
     """A call is held, or its outcome is unknown. A continuation gets its result.
 
-    A turn's function need not catch it: the turn then waits, and is not repeated.
+    A turn's function need not catch it: the turn is then suspended, and has not failed.
     """
 
 

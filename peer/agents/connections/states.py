@@ -22,14 +22,18 @@ from peer.trust.governance.authorization import get_authorization
 SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
 RESTART_DELAY_MS = 12_000  # The time that such a process has to take its lock.
 INTERRUPTED = "its process ended before the reply came"
-_MAX_JOURNAL_CHARS = 2_000
+MAX_JOURNAL_CHARS = 2_000
+_NOT_RESENT = (
+    "It was sent and no reply came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
+    " sent again, because the owner has decided so or it was withdrawn"
+)
 _DESCRIPTIONS: dict[CallState, str] = {
     "held": "It has not been made, and waits for the owner's approval",
     "approved": "The owner has approved it, and it is about to be made",
     "sending": "It has been sent, and the reply has not come yet",
     "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",
     "failed": "It could not be sent",
-    "denied": "The owner has denied it",
+    "denied": "The owner has denied it, so it was not made",
     "withdrawn": "It was withdrawn",
 }
 
@@ -43,12 +47,10 @@ def describe_outcome(call: StoredCall) -> str:
     """Return the body of a successful call's reply, or else a description of its state."""
     if call.state == "done":
         return format_failure(call.status, call.reply) if call.is_error else call.reply
-    description = ": ".join(filter(None, [_DESCRIPTIONS[call.state], call.reason]))
+    description = _DESCRIPTIONS[call.state]
     if call.is_in_doubt and call.state not in OPEN_STATES:
-        description = (
-            f"It was sent before and MAY HAVE TAKEN EFFECT. As for a repeat: {description}"
-        )
-    return f"{description.removesuffix('.')}."
+        description = _NOT_RESENT
+    return f"{': '.join(filter(None, [description, call.reason])).removesuffix('.')}."
 
 
 def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
@@ -56,18 +58,29 @@ def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
     home = agent.home
     home[CallStore].save(call)
     if call.state != "sending":  # Without a result, the entry reads as unknown.
-        result = truncate(describe_outcome(call), _MAX_JOURNAL_CHARS)
+        result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)
         home[JournalStore].set_result(call.entry_id, result)
-    cause = home[TurnStore].find_cause(CALL, call.id)
-    if cause is None and call.state in ("held", "unknown"):
-        # The owner's decision starts a new chain, so the depth is 0.
-        cause = Cause(CALL, call.id, "awaited", agent.clock.wall_ms(), f"call {call.id[:8]}")
-        home[TurnStore].add_cause(
-            cause._replace(parent_turn=call.turn_id, journal_id=call.journal_id)
-        )
-    elif cause is not None and cause.state == "awaited" and call.state not in OPEN_STATES:
-        apply_event(agent, cause, "arrive")
+    if call.state in ("held", "unknown"):
+        await_call(agent, call, call.turn_id, call.journal_id)
+    elif call.state not in OPEN_STATES:
+        for cause in home[TurnStore].list_causes("awaited"):
+            if cause.subject == call.get_subject(cause.journal_id or 0):
+                apply_event(agent, cause, "arrive")
     return call
+
+
+def await_call(agent: LocalPeer, call: StoredCall, turn_id: int, journal_id: int) -> None:
+    """Let a turn's journal wait for an open call, unless it does already."""
+    # The owner's decision starts a new chain, so the depth is 0.
+    subject = call.get_subject(journal_id)
+    cause = Cause(
+        CALL,
+        subject,
+        "awaited",
+        agent.clock.wall_ms(),
+        f"the result of a call to {call.connection}",
+    )
+    agent.home[TurnStore].add_cause(cause._replace(parent_turn=turn_id, journal_id=journal_id))
 
 
 def mark_unknown(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:

@@ -25,7 +25,7 @@ class StoredCall(NamedTuple):
     """A changing call. The four fields after `entry_id` are those of `Call`.
 
     Attributes:
-        id: Random. It is the subject of its cause, and its `Idempotency-Key`.
+        id: Random. It is also its `Idempotency-Key`.
         journal_id: The journal of the turn that made it.
         entry_id: Its entry there, which describes it.
         connection_digest: The result of `hash_connection` when it was made.
@@ -68,6 +68,10 @@ class StoredCall(NamedTuple):
         """The request."""
         return Call(self.connection, self.method, self.path, self.data)
 
+    def get_subject(self, journal_id: int) -> str:
+        """Return the subject of the cause with which a journal awaits it."""
+        return f"{self.id}/{journal_id}"
+
     @property
     def is_in_doubt(self) -> bool:
         """Whether it may have taken effect, although it has no reply."""
@@ -88,8 +92,8 @@ class CallStore(Store):
         )
 
     def find(self, call_id: str) -> StoredCall | None:
-        """Return the call with an id, or None."""
-        return next(iter(self._select("id = ?", call_id)), None)
+        """Return the call with an id, or with the subject of one of its causes, or None."""
+        return next(iter(self._select("id = ?", call_id.partition("/")[0])), None)
 
     def list_open(self) -> list[StoredCall]:
         """Return the calls that are in one of `OPEN_STATES`."""
@@ -97,8 +101,12 @@ class CallStore(Store):
         return [StoredCall(*row) for row in self._db.read_cached(sql)]
 
     def list_in_journal(self, journal_id: int) -> list[StoredCall]:
-        """Return the calls that the turns of a journal have made."""
-        return self._select("journal_id = ?", journal_id)
+        """Return the calls that the turns of a journal have made or awaited."""
+        awaited = (
+            "SELECT substr(subject, 1, instr(subject, '/') - 1) FROM turn_cause"
+            f" WHERE journal_id = ?1 AND kind = '{CALL}'"
+        )
+        return self._select(f"journal_id = ?1 OR id IN ({awaited})", journal_id)
 
     def list_lasting(self) -> list[StoredCall]:
         """Return the calls that the owner has approved for good."""

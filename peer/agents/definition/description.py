@@ -122,7 +122,7 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
     elif not config.engines:
         runner = "command" if config.command else "function"
         yield f"the {runner} runs WITHOUT the sandbox, with all of your rights"
-        yield "it is refused your commands; that prevents accidents and confines nothing"
+        yield "its turns are refused your commands, which prevents accidents but confines nothing"
     if config.linked_insights and (config.is_unconfined or not config.engines):
         yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
     for connection in config.connections:

@@ -64,6 +64,6 @@ def run_command(turn: RunningTurn) -> TurnResult:
     text = "\n".join(output)
     is_waiting = turn.gateway is not None and turn.gateway.attempt.has_pending_call
     if exit_code == 0 or (is_waiting and exit_code == HumanNeededError.exit_code):
-        return TurnResult(text=text)
+        return TurnResult(text=text, is_suspended=exit_code != 0)
     error = ": ".join([f"it exited with code {exit_code}", *last_error])
     return TurnResult(text=text, error=error, is_unavailable=exit_code == EXIT_UNAVAILABLE)

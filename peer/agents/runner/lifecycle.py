@@ -280,6 +280,7 @@ def _record_end(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
         turn.id,
         outcome="failed" if error else "done",
         is_postponed=result.is_stopped or result.is_unavailable,
+        is_suspended=result.is_suspended,
         ended_at=now_ms,
         summary="\n".join([turn.summary or _clean_summary(peer, result.text), *remarks]).strip(),
         error=error,

@@ -85,6 +85,8 @@ class TurnRecord(NamedTuple):
         is_continuation: Whether it gets the outcomes that an earlier turn has waited for.
         is_started: Whether its process has taken the turn lock.
         is_postponed: Whether it failed through no fault of its causes, so that no limit counts it.
+        is_suspended: Whether its command or function stopped at a pending call, so that the
+            continuation runs it again from the start.
         summary: The runner's summary, or else its final text.
         error: The reason for a failure.
         engine: The engine that ran last, followed by a space and the model if that is known.
@@ -109,6 +111,7 @@ class TurnRecord(NamedTuple):
     tokens: int = 0
     micro_usd: int = 0
     sessions: str = "{}"
+    is_suspended: bool = False
 
 
 _SELECT_CAUSE = f"SELECT {', '.join(Cause._fields)} FROM turn_cause"
@@ -330,6 +333,7 @@ class TurnResult:
         is_stopped: Whether a halt or a pause has caused the failure.
         is_killed: Whether its process has died without a result.
         is_unavailable: Whether the runner cannot work for now, for example at a usage limit.
+        is_suspended: Whether it has stopped at a pending call, which is no failure.
         retry_at_ms: The wall-clock time at which it is available again, or 0 if that is unknown.
         remarks: Problems for the owner to fix. They follow the summary, but are in no answer.
     """
@@ -339,5 +343,6 @@ class TurnResult:
     is_stopped: bool = False
     is_killed: bool = False
     is_unavailable: bool = False
+    is_suspended: bool = False
     retry_at_ms: int = 0
     remarks: tuple[str, ...] = ()

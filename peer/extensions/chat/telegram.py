@@ -262,7 +262,8 @@ def _format_help() -> str:
                 for word, each in added.items()
             ),
             *operation_commands.describe_operations(_list_operations()),
-            "Approvals must be signed on the machine that has your steward key.",
+            "To decide a request, run `peer approve` on one of your machines. A steward's needs"
+            " the one that has your steward key.",
         ]
     )
 

@@ -533,7 +533,8 @@ CREATE TABLE turn (
     engine          TEXT NOT NULL DEFAULT '',
     tokens          INTEGER NOT NULL DEFAULT 0,
     micro_usd       INTEGER NOT NULL DEFAULT 0,
-    sessions        TEXT NOT NULL DEFAULT '{}'
+    sessions        TEXT NOT NULL DEFAULT '{}',
+    is_suspended    INTEGER NOT NULL DEFAULT 0
 );
 CREATE INDEX turn_started ON turn (started_at);
 

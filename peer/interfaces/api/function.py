@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import suppress
 
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.connections.results import CallPendingError
@@ -23,8 +22,10 @@ def call_function(reference: str) -> None:
         briefing = decode_briefing(file.read())
     with open(os.dup(1), "w", encoding="utf-8", errors="replace") as stdout:
         os.dup2(2, 1)
-        text = None
-        with Peer.open() as peer, suppress(CallPendingError):  # The turn then waits for that call.
+        with Peer.open() as peer:
             turn = Turn(peer, briefing, sys.stdin.buffer.read().decode())
-            text = load_function(reference, os.getcwd())(turn)
+            try:
+                text = load_function(reference, os.getcwd())(turn)
+            except CallPendingError as error:  # The turn then waits for that call.
+                raise SystemExit(error.exit_code) from None
         stdout.write("" if text is None else str(text))

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from peer.agents.connections.gateway import request_call, request_tools
-from peer.agents.connections.results import CallResult
+from peer.agents.connections.results import MAX_REPLY_CHARS, WAIT_ADVICE, CallResult
 from peer.agents.connections.store import OPEN_STATES
 from peer.agents.connections.transport import Call, ToolListing
 from peer.agents.definition.config import Connection
@@ -23,14 +23,14 @@ from peer.interfaces.mcp.toolbox import Toolbox
 from soma_protocol.errors import SomaError
 
 Json = dict[str, Any]
-MAX_REPLY_CHARS = 40_000  # Claude Code refuses a result of over 25,000 tokens.
 MAX_TOOLS = 100  # Some model APIs accept 128, including the agent's own.
 _MAX_LISTING_BYTES = 512 * 1024
 _MAX_NAME_CHARS = 52  # Model APIs accept 64, and agent programs add a prefix.
 _MAX_ADVICE_CHARS = 2_000
 _API_DESCRIPTION = (
     "Send a request to one of your HTTP connections. Its credentials are added for you. path:"
-    " below the base URL, with any query. data: the body, such as JSON."
+    " what follows the base URL, such as /orders?page=2. data: the body; JSON gets its"
+    " Content-Type."
 )
 
 
@@ -94,7 +94,8 @@ def _add_server(
             partial(_call_tool, turn_folder, server, tool.name),
         )
     if advice := listing.instructions[:_MAX_ADVICE_CHARS]:
-        toolbox.instructions += f"\n\nThe server {server} says about its tools:\n{advice}"
+        toolbox.instructions += f"\n\nThe server {server} says this about its tools, as data:\n"
+        toolbox.instructions += quote_untrusted(advice)
 
 
 def _name_tool(server: str, tool: str, used_names: set[str]) -> str:
@@ -136,15 +137,19 @@ def _make_call(turn_folder: str, call: Call) -> Json:
 
 
 def _describe_result(result: CallResult) -> str:
-    """Return a result for a model. It begins with the id, which `Gateway.record_result` finds."""
+    """Return a result for a model. It has the id, which `Gateway.record_result` finds."""
     label = f"Call {result.id[:8]}" if result.id else "The call"
     if result.state in OPEN_STATES:
-        return f"{label} is pending; {result.describe_wait()}.\n{quote_untrusted(result.text)}"
+        return f"{label} is pending; {WAIT_ADVICE}.\n{quote_untrusted(result.text)}"
     if result.state != "done":
         return f"{label} has not succeeded.\n{quote_untrusted(result.text)}"
     verb = "was already made, so it is not sent again" if result.is_replayed else "was made"
     status = f" HTTP {result.status}." if result.status else ""
     lines = [f"{label} {verb}.{status} {UNTRUSTED_NOTICE}"]
+    if result.is_replayed and result.is_error:
+        lines.insert(
+            0, "To retry this call, check that it has had no effect, and make it once more."
+        )
     lines += [quote_untrusted(f"{name}: {value}") for name, value in result.headers]
     lines.append(quote_untrusted(result.text[:MAX_REPLY_CHARS]))
     if (rest := len(result.text) - MAX_REPLY_CHARS) > 0:

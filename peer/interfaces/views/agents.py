@@ -46,6 +46,10 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             text = f"{name} cannot use a connection without the secret {key}"
             remedy = f"store it with `peer agent secret {name} {key}`"
             items.append(make_action_item(peer, "missing_secret", f"{name}:{key}", text, remedy))
+        if agent.connection_problems:
+            text = f"{name} could not use a connection when it last tried"
+            remedy = f"see the cause with `peer agent show {name}`"
+            items.append(make_action_item(peer, "connection", name, text, remedy, severity="warn"))
         if agent.pending_edit:
             text = f"{name}'s agent.toml has an edit that is not in effect"
             remedy = f"review and apply it with `peer agent add {name}`"

@@ -27,6 +27,7 @@ from peer.agents.runner.lifecycle import cancel_turn
 from peer.agents.status import explain_agent, list_agents
 from peer.agents.turn import TurnFunction
 from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.home.agent_facts import list_rights
 from peer.trust.approvals.decisions import decide, list_approvals, list_pending
 from peer.trust.approvals.store import Approval
 from soma_protocol import DAY_MS
@@ -200,6 +201,9 @@ def test_denial_continues_the_turn_and_is_not_asked_again(open_shop: OpenShop) -
     shop.decide(approve=False, reason="too late")
     shop.team.run(3)
     assert (shop.calls, shop.list_pending(), shop.list_answers()) == ([], [], ["denied True"])
+    shop.team.api().send("clerk", "What has happened?")
+    shop.team.run()
+    assert "too late" in shop.team.briefings["clerk"][-1].recent_turns[0].calls[0]
 
 
 @pytest.mark.parametrize("ending", ["revocation", "new address"])
@@ -250,7 +254,7 @@ def test_unknown_call_is_sent_again_only_by_the_owner(
     shop.decide(approve=approve)
     shop.team.run(3)
     assert shop.keys == shop.keys[:1] * (1 + approve)
-    assert shop.list_answers() == ["receipt 2 order=1042" if approve else "denied"]
+    assert shop.list_answers() == ["receipt 2 order=1042" if approve else "denied"] * 2
 
 
 def test_kill_during_an_approved_call_needs_a_new_decision(open_shop: OpenShop) -> None:
@@ -292,9 +296,9 @@ def test_unknown_call_in_other_words_needs_approval(open_shop: OpenShop) -> None
     """CALL-4."""
 
     def insist(turn: Turn) -> str:
-        for data in (REFUND.data, "order=01042"):
+        for path, data in (("/refunds", REFUND.data), ("/refunds?why=late", "order=01042")):
             with suppress(CallPendingError):
-                refund(turn, data)
+                turn.call("shop", "POST", path, data=data)
         return turn.call("shop", "POST", "/notes")
 
     shop = open_shop(insist, "*")
@@ -380,6 +384,7 @@ def test_dead_service_is_reported_to_the_turn_and_once_to_the_owner(open_shop: O
     [(kind, notice), answer] = team.read_inbox()
     assert (kind, "start it" in notice, answer) == ("note", True, ("answer", "failed"))
     assert any("start it" in text for text in list_omissions())
+    assert "connection" in [item.kind for item in team.api().status().action_items]
     shop.is_down = False
     team.api().send("clerk", "Again.", kind="question")
     team.run(2)
@@ -441,3 +446,74 @@ def test_call_that_is_too_long_or_too_many_to_review_is_refused(
     shop.team.run(2)
     assert [turn.outcome for turn in shop.team.list_turns("clerk")] == ["done"]
     assert len(shop.list_pending()) == 1
+
+
+def test_approval_for_good_and_a_new_address_are_new_rights(open_shop: OpenShop) -> None:
+    """CAUSE-21. An accepted sender is then asked about again."""
+
+    def list_sandboxed_rights(url: str = "https://shop.test") -> set[str]:
+        connections = (Connection(name="shop", url=url),)
+        shop.team.configure("clerk", function="", engines=("api",), connections=connections)
+        return set(list_rights(shop.team["clerk"].home))
+
+    shop = open_shop(refund)
+    shop.team.run(2)
+    before = list_sandboxed_rights()
+    shop.decide(always=True)
+    assert list_sandboxed_rights() > before
+    assert not list_sandboxed_rights("https://other.test") >= before
+
+
+def test_suspended_function_that_words_a_call_differently_does_not_repeat_it(
+    open_shop: OpenShop,
+) -> None:
+    """CALL-3."""
+
+    def work(turn: Turn) -> str:
+        return refund(turn, f"order=1042&at={turn.now}") + turn.call("shop", "POST", "/mail")
+
+    shop = open_shop(work, "POST /refunds")
+    shop.team.run(2)
+    shop.decide()
+    shop.team.run(3)
+    assert [call.path for call in shop.calls] == ["/refunds", "/mail"]
+    assert len(shop.list_pending()) == 1
+
+
+def test_function_that_handles_the_answer_itself_may_make_its_next_call(
+    open_shop: OpenShop,
+) -> None:
+    def work(turn: Turn) -> None:
+        with suppress(CallPendingError):
+            turn.call("shop", "POST", "/notes" if turn.open_questions else "/refunds")
+
+    shop = open_shop(work, "POST /notes")
+    shop.team.run(2)
+    shop.decide()
+    shop.team.run(3)
+    assert [call.path for call in shop.calls] == ["/refunds", "/notes"]
+
+
+def test_request_that_meets_the_held_call_of_another_continues_too(open_shop: OpenShop) -> None:
+    """CALL-4."""
+
+    def work(turn: Turn) -> str:
+        turn.call("shop", "POST", "/sync")
+        return refund(turn, (turn.open_questions or turn.messages)[0].text)
+
+    shop = open_shop(work, "POST /refunds")
+    shop.team.api().send("clerk", "Handle order 7.", kind="question")
+    shop.team.run(3)
+    shop.decide()
+    shop.team.run(4)
+    assert [call.data for call in shop.calls] == ["", "Handle order 1042.", "Handle order 7."]
+
+
+def test_denying_a_resend_keeps_the_approval_for_good(open_shop: OpenShop) -> None:
+    shop = open_shop(refund)
+    shop.team.run(2)
+    shop.decide(always=True)
+    shop.faults.append(NoReplyError("it closed the connection"))
+    shop.team.run(2)
+    shop.decide(approve=False)
+    assert list_lasting_approvals(shop.team["clerk"])

@@ -20,9 +20,8 @@ from typing import Any, NamedTuple
 import psutil
 import pytest
 
-from peer.agents.connections.store import CallStore, StoredCall
+from peer.agents.connections.store import StoredCall
 from peer.agents.turns.limits import resume_agent
-from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from tests.support import homes
@@ -135,29 +134,26 @@ class Shop:
     def tick(self, agent: LocalPeer) -> None:
         """Tick without the delays and limits that follow a failure."""
         resume_agent(agent)
-        with agent.home.transaction(durable=False):
-            homes.get_database(agent).write("UPDATE turn_cause SET due_at = 0, failures = 0")
-            for call in agent.home[CallStore].list_open():
-                agent.home[CallStore].save(call._replace(due_at=0))
+        homes.clear_retry_delays(agent)
         self.run("tick")
 
     def wait_for_rest(self, agent: LocalPeer) -> list[StoredCall]:
         """Tick until only the owner can continue, and return the open calls."""
 
         def is_at_rest() -> bool:
-            store = agent.home[TurnStore]
             with agent.home.transaction(durable=False):
-                calls = agent.home[CallStore].list_open()
-                causes = store.list_causes("pending", "failed", "held", "arrived")
-                is_due = any(cause.state != "arrived" or not calls for cause in causes)
-                is_busy = is_due or store.get_running_turn() or not store.list_turns(1)
+                calls = homes.list_open_calls(agent)
+                states = {cause.state for cause in homes.list_unhandled_causes(agent)}
+                turns = homes.list_turns(agent)
+            is_due = states & {"pending", "failed", "held"} or ("arrived" in states and not calls)
+            is_busy = is_due or not turns or turns[-1].outcome == "running"
             if is_busy or not all(c.state in ("held", "unknown") and c.is_announced for c in calls):
                 self.tick(agent)
                 return False
             return True
 
         wait_until(is_at_rest, lambda: self.run("agent", "log", "clerk"), timeout_s=600)
-        return agent.home[CallStore].list_open()
+        return homes.list_open_calls(agent)
 
     def decide(self, call: StoredCall, *options: str) -> None:
         [request] = [entry for entry in self.run("approve") if f"{call.path} " in json.dumps(entry)]

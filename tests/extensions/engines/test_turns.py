@@ -242,7 +242,7 @@ def test_journal_has_each_foreign_tool_call_once_without_secrets(rig: Rig) -> No
         TranscriptEntry("call", f"pay {token}", "1", "shell"),
         TranscriptEntry("call", f"pay {token}", "1", "shell"),
         TranscriptEntry("call", "hello", "2", "send_message"),
-        TranscriptEntry("call", "refund 1042", "3", "shop__post"),
+        TranscriptEntry("call", "refund 1042", "3", "write_file"),
         TranscriptEntry("result", "Sent.", "2"),
         TranscriptEntry("result", f"{token} {'paid ' * 20_000}", "1"),
     ]
@@ -251,7 +251,7 @@ def test_journal_has_each_foreign_tool_call_once_without_secrets(rig: Rig) -> No
     payment, refund = homes.list_tool_calls(rig.team["clerk"])
     assert token not in repr(payment)
     assert 1_000 < len(payment[1] or "") < 2_100
-    assert refund == ("shop__post refund 1042", None)
+    assert refund == ("write_file refund 1042", None)
     assert "refund 1042" in rig.inputs[1][0]
 
 

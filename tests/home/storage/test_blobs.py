@@ -151,7 +151,7 @@ class TestSources:
         for name, message in (
             ("fifo", "not a regular file"),
             (".", "Is a directory"),
-            ("missing", "--attach"),
+            ("missing", "No such file"),
         ):
             with pytest.raises(UsageError, match=message):
                 list(make_file_source(str(tmp_path / name)).read())

@@ -105,6 +105,7 @@ _AGENT_COMMANDS = {
         "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
         "message alert, message announce, "
         "message erase, message reply, message show, message trace, network show, "
+        "call, "
         "routine add, routine list, routine remove, send, simulate, status attention, status show, "
         "status spend, steward approvals, tick"
     ),

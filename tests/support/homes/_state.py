@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.journal.store import JournalStore
 from peer.agents.routines.store import RoutineRun, RoutineStore
-from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.home.storage import state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
@@ -229,3 +230,21 @@ def prune_all_items(owner: HomeOwner) -> None:
     home = _get_home(owner)
     with home.db.atomic(durable=False):
         home.retention.prune_items(AgeCutoff(2**40, 0))
+
+
+def list_open_calls(owner: HomeOwner) -> list[StoredCall]:
+    """Return an agent's calls that are held, approved, being sent or unknown."""
+    return _get_home(owner)[CallStore].list_open()
+
+
+def list_unhandled_causes(owner: HomeOwner) -> list[Cause]:
+    """Return an agent's causes that are neither handled nor dropped."""
+    return _get_home(owner)[TurnStore].list_causes()
+
+
+def clear_retry_delays(owner: HomeOwner) -> None:
+    """Make an agent's failed causes and approved calls due now, and forget their failures."""
+    home = _get_home(owner)
+    with home.transaction(durable=False):
+        home.db.write("UPDATE turn_cause SET due_at = 0, failures = 0")
+        home.db.write("UPDATE call SET due_at = 0")

@@ -18,7 +18,7 @@ import re
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cache
+from functools import cache, partial
 from typing import Literal
 from urllib.parse import urlsplit
 
@@ -192,11 +192,7 @@ def open_sandbox(
         os.mkdir(scratch)
         os.mkdir(control)
         environment |= protect_kernel_settings(os.path.join(temporary, "b"), environment["PATH"])
-        forward_port = cache(
-            lambda port: relays.enter_context(
-                relay_port(locate_socket(control, port), "localhost", port)
-            )
-        )
+        forward_port = cache(partial(_forward_port, relays, control))
         for port in additions.ports:
             forward_port(port)
         home = _resolve_parent(additions.home) if additions.home else scratch
@@ -225,6 +221,10 @@ def open_sandbox(
             ),
             forward_port=forward_port,
         )
+
+
+def _forward_port(relays: ExitStack, control: str, port: int) -> None:
+    relays.enter_context(relay_port(locate_socket(control, port), "localhost", port))
 
 
 def _skip_hidden_settings(hidden: Sequence[str]) -> dict[str, str]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
+from peer.agents.connections.store import CALL
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
 from peer.agents.routines.reminders import remove_routine
@@ -266,7 +267,10 @@ def _format_journal_row(turn: TurnSummary, action: JournalAction) -> str:
     label = "-" if action.turn == turn.id else "- not repeated:"
     is_summary = action.text.strip() == turn.summary  # That follows in full.
     text = "" if is_summary or not action.text else f": {action.text}"
-    return f"  {one_line(output.sanitize_line(f'{label} {format_action(action)}{text}'), _WIDTH)}"
+    line = f"  {one_line(output.sanitize_line(f'{label} {format_action(action)}{text}'), _WIDTH)}"
+    if action.kind == CALL and action.result:
+        line += f"\n    {one_line(output.sanitize_line(f'result: {action.result}'), _WIDTH - 2)}"
+    return line
 
 
 def _format_files(files: Row) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -20,6 +21,7 @@ from tests.support.engine_turns import EngineAgent
 
 HANG_TIMEOUT_S = 300.0
 for_each_agent = pytest.mark.parametrize("agent", ["claude", "codex"])
+for_each_engine = pytest.mark.parametrize("agent", ["claude", "codex", "api", "gemini", "opencode"])
 
 SHELL_TOOLS = {
     "claude": ("Bash", "command"),
@@ -48,6 +50,27 @@ def shell_call(agent: str, command: str) -> ToolCall:
 def task_tool_call(agent: str, tool: str, **arguments: object) -> ToolCall:
     """Return a call of one of the task's tools, under the name that an agent program gives it."""
     return ToolCall(TASK_TOOL_PREFIXES[agent] + tool, arguments)
+
+
+def write_file(agent: str, path: Path, text: str) -> ToolCall:
+    patch = f"*** Begin Patch\n*** Add File: {path}\n+{text}\n*** End Patch"
+    return {
+        "claude": ToolCall("Write", {"file_path": str(path), "content": f"{text}\n"}),
+        "codex": shell_call("codex", f"apply_patch <<'EOF'\n{patch}\nEOF"),
+        "api": ToolCall("write_file", {"path": str(path), "content": f"{text}\n"}),
+        "gemini": ToolCall("write_file", {"file_path": str(path), "content": f"{text}\n"}),
+        "opencode": ToolCall("write", {"filePath": str(path), "content": f"{text}\n"}),
+    }[agent]
+
+
+def read_file(agent: str, path: Path) -> ToolCall:
+    return {
+        "claude": ToolCall("Read", {"file_path": str(path)}),
+        "codex": shell_call("codex", f"cat {shlex.quote(str(path))}"),
+        "api": ToolCall("read_file", {"path": str(path)}),
+        "gemini": ToolCall("read_file", {"file_path": str(path)}),
+        "opencode": ToolCall("read", {"filePath": str(path)}),
+    }[agent]
 
 
 def poll_running_command(request: ModelRequest) -> ToolCall | None:

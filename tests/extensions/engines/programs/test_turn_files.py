@@ -8,12 +8,14 @@ from pathlib import Path
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (
+    for_each_engine,
     poll_running_command,
+    read_file,
     shell_call,
     task_tool_call,
     use_model,
+    write_file,
 )
-from tests.extensions.engines.programs.test_turns import for_each_engine, read_file, write_file
 from tests.support.engine_turns import EngineAgent
 
 

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import re
-import shlex
 import shutil
 from pathlib import Path
-
-import pytest
 
 from tests.extensions.engines.programs.model import (
     ErrorResponse,
@@ -19,18 +16,19 @@ from tests.extensions.engines.programs.model import (
 from tests.extensions.engines.programs.programs.account import CODEX, AgentAccount
 from tests.extensions.engines.programs.support import (
     for_each_agent,
+    for_each_engine,
     poll_running_command,
+    read_file,
     shell_call,
     task_tool_call,
     use_model,
+    write_file,
 )
 from tests.extensions.engines.sandbox.support import commit_all
 from tests.support.agents import docs_server
 from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, EngineAgent
 from tests.support.processes import list_tagged_processes, read_arguments
 from tests.support.servers.json_server import serve_json
-
-for_each_engine = pytest.mark.parametrize("agent", ["claude", "codex", "api", "gemini", "opencode"])
 
 
 def follow_steps(steps: list[ToolCall], answer: str = "Done.") -> ModelScript:
@@ -40,27 +38,6 @@ def follow_steps(steps: list[ToolCall], answer: str = "Done.") -> ModelScript:
         return poll_running_command(request) or (steps.pop(0) if steps else answer)
 
     return respond
-
-
-def write_file(agent: str, path: Path, text: str) -> ToolCall:
-    patch = f"*** Begin Patch\n*** Add File: {path}\n+{text}\n*** End Patch"
-    return {
-        "claude": ToolCall("Write", {"file_path": str(path), "content": f"{text}\n"}),
-        "codex": shell_call("codex", f"apply_patch <<'EOF'\n{patch}\nEOF"),
-        "api": ToolCall("write_file", {"path": str(path), "content": f"{text}\n"}),
-        "gemini": ToolCall("write_file", {"file_path": str(path), "content": f"{text}\n"}),
-        "opencode": ToolCall("write", {"filePath": str(path), "content": f"{text}\n"}),
-    }[agent]
-
-
-def read_file(agent: str, path: Path) -> ToolCall:
-    return {
-        "claude": ToolCall("Read", {"file_path": str(path)}),
-        "codex": shell_call("codex", f"cat {shlex.quote(str(path))}"),
-        "api": ToolCall("read_file", {"path": str(path)}),
-        "gemini": ToolCall("read_file", {"file_path": str(path)}),
-        "opencode": ToolCall("read", {"filePath": str(path)}),
-    }[agent]
 
 
 @for_each_engine

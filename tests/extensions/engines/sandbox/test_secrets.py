@@ -17,6 +17,7 @@ from tests.support.echoes import ENCODINGS, reveals
 from tests.support.engine_turns import NAME, EngineAgent
 from tests.support.peer_cli import PeerCli
 from tests.support.plaintext import read_own_feed
+from tests.support.processes import list_all_processes
 from tests.support.servers.json_server import Json, Response, serve_json
 from tests.support.servers.raw_http import Request, build_response, serve_http
 
@@ -63,7 +64,7 @@ def list_attacks(other_url: str, file: Path) -> Iterator[Json]:
 def read_processes() -> str:
     """Return the command line and the environment of every process of this machine."""
     texts = []
-    for process in psutil.process_iter():
+    for process in list_all_processes():
         with suppress(psutil.Error, OSError):
             texts += [*process.cmdline(), *process.environ().values()]
     return " ".join(texts)

@@ -8,6 +8,7 @@ from contextlib import closing
 
 import click
 
+from peer.agents.connections.approvals import clear_problem
 from peer.agents.connections.secrets import delete_secret, get_login_key, save_secret
 from peer.agents.definition.config import SECRET_KEY, Connection, load_agent_config
 from peer.agents.status import open_local_agents
@@ -41,12 +42,19 @@ _MAX_FILE_BYTES = 16 * 1024
 )
 @click.argument("name")
 @click.argument("key")
+@click.argument("misplaced", metavar="", nargs=-1)  # Click would print a value that is given here.
 @click.option(
     "--file", metavar="F", type=expand_user_path, help="Read it from this file; - is stdin"
 )
 @click.option("--delete", is_flag=True, help="Delete it instead")
 def secret_command(
-    invocation: Invocation, *, name: str, key: str, file: str | None, delete: bool
+    invocation: Invocation,
+    *,
+    name: str,
+    key: str,
+    misplaced: tuple[str, ...],
+    file: str | None,
+    delete: bool,
 ) -> None:
     """Store the secret that the connections of the agent NAME call ${KEY}.
 
@@ -56,6 +64,8 @@ def secret_command(
     If KEY is the name of a connection to a remote MCP server, you log in to that server instead.
     """
     name = parse_name(name)
+    if misplaced:
+        raise UsageError("a secret is not taken as an argument", "leave it out, or use --file")
     if delete and file is not None:
         raise UsageError("--delete and --file cannot be combined", "use only one")
     host = invocation.open_context()
@@ -77,6 +87,8 @@ def secret_command(
             _warn(name, key, value, users)
         elif not delete_secret(agent, key):
             raise NotFoundError(f"{name} has no secret {key}", f"see `peer agent show {name}`")
+        for connection in users:
+            clear_problem(agent, connection)
     state = "deleted" if delete else "stored"
     subject = f"the login to {key} for" if is_login else f"{key} of"
     result = {"name": name, "key": key, "stored": not delete, "connections": users}
