@@ -14,10 +14,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from multiprocessing.connection import Client, Listener
-from multiprocessing.connection import Connection as Channel
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from peer.agents.connections.calls import (
     MAX_DATA_CHARS,
@@ -35,6 +34,9 @@ from peer.home.storage.paths import write_private
 from peer.platform.unix_sockets import open_private_address
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
+if TYPE_CHECKING:  # Windows has a class of its own, with this base.
+    from multiprocessing.connection import _ConnectionBase as Channel
+
 _ADDRESS_FILE = "gateway.json"
 _MAX_REQUEST_BYTES = 16 * MAX_DATA_CHARS  # JSON may need twelve bytes for a character.
 _BACKLOG = 64
@@ -46,7 +48,7 @@ _ERRORS = {
 }
 
 # With the monotonic time of its arrival. A call without a method asks for the connection's tools.
-_Request = tuple[Channel, Call, int]
+_Request = tuple["Channel", Call, int]
 
 
 class Gateway:

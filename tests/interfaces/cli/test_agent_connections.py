@@ -116,6 +116,7 @@ def test_missing_secret_is_reported_until_it_is_stored(laptop: Machine) -> None:
 
 
 def test_bad_request_leaves_the_secret_as_it_is(laptop: Machine) -> None:
+    assert "made-up-value" not in laptop(*SECRET, "made-up-value", code=2).stderr
     assert laptop(*SECRET, "--file", "-", stdin="1234").stderr
     laptop(*SECRET, code=2)
     laptop(*SECRET, "--file", "missing", code=2)

@@ -32,6 +32,7 @@ _MAX_FILE_BYTES = 16 * 1024
 
 @group.command(
     "secret",
+    context_settings={"allow_extra_args": True},  # Click's own error would repeat a secret.
     short_help="Store a secret for an agent's connections.",
     examples=[
         "peer agent secret clerk SHOP_TOKEN",
@@ -42,7 +43,6 @@ _MAX_FILE_BYTES = 16 * 1024
 )
 @click.argument("name")
 @click.argument("key")
-@click.argument("misplaced", metavar="", nargs=-1)  # Click would print a value that is given here.
 @click.option(
     "--file", metavar="F", type=expand_user_path, help="Read it from this file; - is stdin"
 )
@@ -52,7 +52,6 @@ def secret_command(
     *,
     name: str,
     key: str,
-    misplaced: tuple[str, ...],
     file: str | None,
     delete: bool,
 ) -> None:
@@ -64,7 +63,7 @@ def secret_command(
     If KEY is the name of a connection to a remote MCP server, you log in to that server instead.
     """
     name = parse_name(name)
-    if misplaced:
+    if click.get_current_context().args:
         raise UsageError("a secret is not taken as an argument", "leave it out, or use --file")
     if delete and file is not None:
         raise UsageError("--delete and --file cannot be combined", "use only one")
