@@ -79,6 +79,7 @@ class StoredCall(NamedTuple):
 
 
 _FIELDS = ", ".join(StoredCall._fields)
+_PLACEHOLDERS = make_placeholders(StoredCall._fields)
 _IS_OPEN = f"state IN {OPEN_STATES}"
 
 
@@ -87,9 +88,7 @@ class CallStore(Store):
 
     def save(self, call: StoredCall) -> None:
         """Store a call, replacing the one with its id."""
-        self._db.write(
-            f"INSERT OR REPLACE INTO call ({_FIELDS}) VALUES ({make_placeholders(call)})", *call
-        )
+        self._db.write(f"INSERT OR REPLACE INTO call ({_FIELDS}) VALUES ({_PLACEHOLDERS})", *call)
 
     def find(self, call_id: str) -> StoredCall | None:
         """Return the call with an id, or with the subject of one of its causes, or None."""
