@@ -85,3 +85,26 @@ def test_missing_secret_is_reported_with_its_command(laptop: Account, shop: Shop
     assert "SHOP_TOKEN" in wait_for_mail(laptop, "code 1")
     notes = [mail for mail in laptop("inbox", "--json").json if mail["kind"] == "note"]
     assert ["peer agent secret clerk SHOP_TOKEN" in note["text"] for note in notes] == [True]
+
+
+@pytest.mark.parametrize("server", ["--mine"], indirect=True)
+def test_call_is_approved_for_good_on_another_machine(
+    laptop: Account, server: Account, shop: Shop
+) -> None:
+    url, requests = shop
+    add_clerk(laptop, url, 'python = "agent.py:turn"')
+    laptop("agent", "secret", "clerk", "SHOP_TOKEN", "--file", "-", stdin=TOKEN)
+    laptop("send", "clerk", "Handle order 1042.", "--kind", "question")
+
+    def list_remote_requests() -> list[Json]:
+        for machine in (laptop, server):
+            machine("tick")
+        return list(server("approve", "--json").json)
+
+    [request] = wait_until(list_remote_requests)
+    assert ('{"order": 1042}' in request["text"], requests) == (True, [])
+    server("approve", request["id"], "--always")
+    wait_for_mail(laptop, '"receipt": 1')
+    laptop("send", "clerk", "Handle it again.", "--kind", "question")
+    wait_for_mail(laptop, '"receipt": 2')
+    assert wait_until(lambda: not list_remote_requests())
