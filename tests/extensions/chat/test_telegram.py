@@ -88,7 +88,7 @@ def test_operation_for_the_chat_is_a_command_and_no_other_is(
     chat: Chat, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(operations, "_operations", {each.words: each for each in list_operations()})
-    modules = [*operations._list_modules(""), __name__]
+    modules = [*operations._list_modules(""), (__name__, __file__)]
     monkeypatch.setattr(operations, "_list_modules", lambda noun, first="": modules)
     calls = []
 
