@@ -34,6 +34,7 @@ from peer.platform.encoding import decode_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
+_TRANSPORTS = ExtensionPoint[object]("transports")
 MAX_ROUTINES = 50
 _TABLE_NAME = r"[a-z0-9][a-z0-9_-]{0,39}"
 _ROUTINE_EXAMPLES = {
@@ -301,7 +302,7 @@ class _Document:
         connection = Connection(name=name, **fields)
         previous = self._request.previous
         with self._locate_errors("connections", name, "mcp"):
-            if "mcp" in table and not ExtensionPoint[object]("transports").list_names():
+            if "mcp" in table and not _TRANSPORTS.list_names():
                 raise UsageError(
                     "no installed extension reaches MCP servers",
                     "install `engines`, or remove this connection",

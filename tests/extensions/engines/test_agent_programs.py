@@ -24,6 +24,7 @@ ALLOWED_MENTIONS = {
     # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
     "peer/extensions/engines/acp/client.py": {"gemini-cli"},
     "peer/extensions/engines/acp/tool_calls.py": {"gemini-cli"},
+    "peer/agents/definition/mcp_file.py": {"CLAUDE_PROJECT_DIR"},  # A part of that file format.
     # These are settings of opencode.
     "peer/extensions/engines/programs/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
     "peer/extensions/engines/programs/opencode/login.py": {"GEMINI_API_KEY"},

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.agents.connections.transport import MCP_TRANSPORTS, Tool, ToolListing
+from peer.agents.connections.transport import Tool, ToolListing
 from peer.extensions.engines.mcp_client.transport import McpTransport
 from peer.extensions.engines.turns import definition
 from peer.home.secret_files import load_connection_secrets
@@ -106,7 +106,7 @@ def test_server_cannot_use_a_file_that_an_engine_can_write(
 def test_server_needs_its_extension(
     laptop: Machine, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(MCP_TRANSPORTS, "list_names", list)
+    monkeypatch.setattr("peer.agents.definition.document._TRANSPORTS.list_names", list)
     (directory / "agent.toml").write_text('run = "cat"\n[connections.a]\nmcp = ["server"]')
     assert "engines" in add(laptop, code=2).stderr
 
