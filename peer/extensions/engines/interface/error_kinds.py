@@ -18,35 +18,36 @@ MAX_MESSAGE_CHARS = 8_000
 _MAX_NOTICE_CHARS = 300
 
 
-def _compile_phrases(*alternatives: str) -> re.Pattern[str]:
-    return re.compile("|".join(alternatives), re.IGNORECASE | re.MULTILINE)
+def _join_phrases(*alternatives: str) -> str:
+    """Return a pattern as text. Most runs have no error, so `re` compiles it only on first use."""
+    return "(?im)" + "|".join(alternatives)
 
 
-_USAGE_LIMIT = _compile_phrases(
+_USAGE_LIMIT = _join_phrases(
     r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted) your .{0,40}(?:limit|quota|capacity)",
     r"\b(?:usage|rate|hour|daily|weekly|key)[ _-]limit[ _](?:reached|exceeded|error)\b",
     r"\b(?:insufficient|out of)[ _](?:\w+ )?(?:usage|credits|quota|balance)\b|balance is too low",
     r"(?<!disk )\bquota exceeded\b|\bresource(?:_| has been )exhausted\b",
     r"\btoo many requests\b|RateLimitError\b|[·∙•] resets \w",
 )
-_LOGIN = _compile_phrases(
+_LOGIN = _join_phrases(
     r"\bnot (?:logged|signed) in\b|\b(?:log ?|sign )in again\b|\bset an auth method\b",
     r"\brun \W?(?:/|[\w-]+ (?:auth )?)login\b|\bauthentication(?:_error|Error| required)\b",
     r"\b(?:invalid|incorrect|missing)[ _](?:x-)?api[ _-]key|\bapi key (?:not valid|is missing)",
     r"\b(?:oauth|access|refresh) token\b.{0,30}(?:expired|revoked)|\btoken refresh failed\b",
     r"\b(?:401|error)\W+unauthorized\b",
 )
-_OUTAGE = _compile_phrases(
+_OUTAGE = _join_phrases(
     r"\boverloaded_error\b|(?<!is )\boverloaded\W*$|\bexperiencing high (?:demand|load)\b",
     r"\bstream disconnected\b|\b(?:unable to|cannot) connect to api\b|\bwaiting for network\b",
     r"\berror sending request for url\b|\bapi ?error\b.{0,40}(?:connection|timed out|fetch failed)",
 )
-_MODEL_LIMIT = _compile_phrases(
+_MODEL_LIMIT = _join_phrases(
     r"\b(?:on|for) this model\b|\bswitch to another model\b|\b(?:opus|sonnet) (?:weekly )?limit\b"
 )
-_NOTICE_OPENING = _compile_phrases(r"(?:claude(?: ai)? |you.re |you are |sorry, |your |\d+-)?")
-_NOTICE_CUE = _compile_phrases(r"^you\b|\b(?:resets?|try again|retry after|please)\b|\|\d{10}")
-_LOST_SESSION = _compile_phrases(
+_NOTICE_OPENING = _join_phrases(r"(?:claude(?: ai)? |you.re |you are |sorry, |your |\d+-)?")
+_NOTICE_CUE = _join_phrases(r"^you\b|\b(?:resets?|try again|retry after|please)\b|\|\d{10}")
+_LOST_SESSION = _join_phrases(
     r"\bno conversation found with session id\b|\bno rollout found\b|\bthread/resume failed\b"
 )
 # Lines from a test run or a development tool, and errors that the program has retried by itself.
@@ -57,9 +58,9 @@ _UNRELATED = re.compile(
 )
 # A phrase that a sentence mentions, as in `the "rate limit exceeded" banner`.
 _MENTION = re.compile(r"""\b(?:the|an?) (["'`]).{1,80}?\1""", re.IGNORECASE)
-_ERROR_LINE = _compile_phrases(r"error\b|\bfailed\b|\bfatal\b")
+_ERROR_LINE = _join_phrases(r"error\b|\bfailed\b|\bfatal\b")
 _STACK_FRAME = re.compile(r"\s+(?:at |\d+: |File \")|\W*$")
-_STATUS = _compile_phrases(
+_STATUS = _join_phrases(
     r"(?:\b(?:api error|unexpected status|last status|error code|returned (?:http|status))"
     r"|\brequest (?:rejected|failed with status(?: code)?)"
     r"|(?:^|: )(?:error|http(?: error| status)?|status(?: code)?))"
@@ -88,7 +89,7 @@ def classify_message(message: str) -> ErrorKind:
     lines = message[:MAX_MESSAGE_CHARS].splitlines()
     message = "\n".join(line for line in lines if not _UNRELATED.search(line))
     message = _MENTION.sub("", message)
-    status = _STATUS.search(message)
+    status = re.search(_STATUS, message)
     return classify_status(status and int(status[1]), message)
 
 
@@ -99,24 +100,24 @@ def is_engine_notice(output: str) -> bool:
     must be all of it, or open a single line that addresses the user or says when to come back.
     """
     text = re.sub(r"^\W+", "", output)
-    if len(text) <= _MAX_NOTICE_CHARS and _USAGE_LIMIT.fullmatch(text.rstrip(".!")):
+    if len(text) <= _MAX_NOTICE_CHARS and re.fullmatch(_USAGE_LIMIT, text.rstrip(".!")):
         return True
-    if "\n" in text or len(text) > _MAX_NOTICE_CHARS or not _NOTICE_CUE.search(text):
+    if "\n" in text or len(text) > _MAX_NOTICE_CHARS or not re.search(_NOTICE_CUE, text):
         return False
-    match = _USAGE_LIMIT.search(text) or _LOGIN.search(text)
-    return match is not None and bool(_NOTICE_OPENING.fullmatch(text[: match.start()]))
+    match = re.search(_USAGE_LIMIT, text) or re.search(_LOGIN, text)
+    return match is not None and bool(re.fullmatch(_NOTICE_OPENING, text[: match.start()]))
 
 
 def is_model_limit(event: EngineEvent) -> bool:
     """Return whether an error is a usage limit that leaves the engine's other models available."""
     if (event.error_kind or classify_message(event.error)) != "usage_limit":
         return False
-    return event.is_model_limit or bool(_MODEL_LIMIT.search(event.error))
+    return event.is_model_limit or bool(re.search(_MODEL_LIMIT, event.error))
 
 
 def is_lost_session(message: str) -> bool:
     """Return whether Claude Code or Codex says that the session to resume was never saved."""
-    return bool(_LOST_SESSION.search(message))
+    return bool(re.search(_LOST_SESSION, message))
 
 
 def select_cause(output: Iterable[str]) -> str:
@@ -125,13 +126,14 @@ def select_cause(output: Iterable[str]) -> str:
     for index in reversed(range(len(lines))):
         if classify_message(lines[index]):
             return "\n".join(lines[index : index + 3])  # The reset time may follow.
-    return next(filter(_ERROR_LINE.search, reversed(lines)), lines[-1] if lines else "")
+    errors = (line for line in reversed(lines) if re.search(_ERROR_LINE, line))
+    return next(errors, lines[-1] if lines else "")
 
 
 def _classify_wording(message: str) -> ErrorKind:
     message = message[:MAX_MESSAGE_CHARS]
-    if _USAGE_LIMIT.search(message):
+    if re.search(_USAGE_LIMIT, message):
         return "usage_limit"
-    if _LOGIN.search(message):
+    if re.search(_LOGIN, message):
         return "login"
-    return "outage" if _OUTAGE.search(message) else ""
+    return "outage" if re.search(_OUTAGE, message) else ""
