@@ -3,7 +3,7 @@
 `serve_relays` listens on the loopback interface, which works alike on every system. The program
 starts `python -m peer.platform.relay FILE`, which connects its stdin and stdout to that port. Other
 users and programs can reach the port too, so a connection is served only once it has sent the
-random token in FILE. Whoever can read that file can use the server.
+random token in FILE. Any process that can read that file can use the server.
 """
 
 from __future__ import annotations

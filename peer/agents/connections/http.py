@@ -252,7 +252,7 @@ def _open_connection(base: SplitResult) -> http.client.HTTPConnection:
         client.set_tunnel(host, port, {"Proxy-Authorization": login} if proxy.username else {})
     try:
         client.connect()
-    except BaseException:
+    except BaseException:  # Also close the socket on an interrupt.
         client.close()
         raise
     return client

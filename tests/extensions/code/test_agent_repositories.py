@@ -21,7 +21,7 @@ __all__ = ["make_team"]
 pytestmark = pytest.mark.integration
 
 
-def test_task_gets_only_what_is_granted_to_its_agent(make_team, tmp_path: Path) -> None:
+def test_task_gets_only_the_grants_of_its_agent(make_team, tmp_path: Path) -> None:
     """TEAM-80, TEAM-81."""
     shop = tmp_path / "shop"
     shop.mkdir()

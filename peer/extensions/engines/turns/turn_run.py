@@ -204,7 +204,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
     def start_process(
         self, request: EngineRequest, on_stderr: Callable[[str], None]
     ) -> TaskProcess:
-        """Launch the engine, which ends if this process dies, because nobody would record it."""
+        """Launch the engine, which ends with this process so that no action goes unrecorded."""
         turn = self._turn
         self._journal = ToolJournal(turn, self.engine)
         if turn.gateway is not None:
