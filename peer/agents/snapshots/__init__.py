@@ -1,0 +1,10 @@
+"""Snapshots of an agent's directory, in a git store that the agent cannot reach.
+
+    scan      List the directory, within the limits of a snapshot.
+    store     The git objects, and their garbage collection.
+    capture   Take a snapshot.
+    transfer  Export a snapshot to the owner's other machines, and restore it there.
+
+git never sees the directory. This package reads it without following links and passes on the bytes,
+so no repository, configuration, `.gitignore` or `.gitattributes` has any effect.
+"""

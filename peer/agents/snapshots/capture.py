@@ -1,0 +1,122 @@
+"""Take snapshots. Only changed files are read, and git starts only if the content is new.
+
+The record `latest` describes the newest snapshot: its `tree`, `omitted`, `size_bytes`, its `files`,
+and their `stamps`. Its `commits` are the history, oldest first.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+from collections.abc import Mapping
+from typing import IO, Any
+
+from peer.agents.snapshots.scan import MAX_FILE_BYTES, UNREADABLE, Listing, make_stamp
+from peer.agents.snapshots.store import (
+    FileVersion,
+    GitError,
+    Snapshot,
+    SnapshotStore,
+    add_blob,
+    hash_blob,
+    require_git,
+)
+from peer.platform.untrusted_trees import open_parent
+
+MAX_KEPT_SNAPSHOTS = 1_000
+_SECOND_NS = 10**9
+
+
+def take_snapshot(store: SnapshotStore, directory: str) -> str:
+    """Store the present state of a directory, and return the snapshot's commit.
+
+    Raises:
+        SomaError: git is missing or fails.
+        OSError: The directory cannot be listed.
+    """
+    require_git()
+    latest = store.load_record("latest")
+    try:
+        return _update(store, directory, latest if store.list_pack_files() else {})
+    except GitError:
+        if not latest or store.select_commits(latest["commits"][-1:]):
+            raise
+    return _update(store, directory, {})  # The store has lost objects.
+
+
+def _update(store: SnapshotStore, directory: str, latest: Mapping[str, Any]) -> str:
+    os.utime(store.path)
+    started_ns = os.stat(store.path).st_mtime_ns  # This is the clock that dates files.
+    known_stamps = latest.get("stamps", {})
+    history: list[str] = latest.get("commits", [])
+    listing = Listing(directory)
+    listing.limit_size(known_stamps)
+    stamps = {path: make_stamp(status) for path, status in listing.files.items()}
+    if history and stamps == known_stamps and listing.omitted == _decode_omitted(latest):
+        return history[-1]
+    previous = decode_snapshot(latest)
+    files = {}
+    with store.open_spool() as spool:
+        for path, status in list(listing.files.items()):
+            known = previous.files.get(path)
+            if known and stamps[path] == known_stamps.get(path):
+                files[path] = known
+            elif version := _add_file(spool, directory, path, status, known):
+                files[path] = version
+                if _is_recent(status, started_ns):
+                    stamps[path] = 0
+            else:
+                listing.omit(path, UNREADABLE)
+                del stamps[path]
+        snapshot = Snapshot(files, listing.omitted)
+        tree = latest.get("tree", "")
+        if not history or snapshot != previous:
+            commit, tree = store.write_commit(spool, snapshot, tree, previous.files)
+            history = [*history, commit][-MAX_KEPT_SNAPSHOTS:]
+    fields = {"commits": history, "tree": tree, "stamps": stamps}
+    store.save_record("latest", fields | encode_snapshot(snapshot))
+    return history[-1]
+
+
+def _add_file(
+    spool: IO[bytes], directory: str, path: str, status: os.stat_result, known: FileVersion | None
+) -> FileVersion | None:
+    """Spool a file's content if it is new. Return its version, or None if it is unreadable."""
+    try:
+        with open_parent(directory, path) as (parent, name):
+            content = parent.read(name, MAX_FILE_BYTES)
+    except OSError:
+        return None
+    mode = stat.S_IFLNK if stat.S_ISLNK(status.st_mode) else stat.S_IFREG | status.st_mode & 0o777
+    version = FileVersion(mode, hash_blob(content), len(content))
+    if version != known:
+        add_blob(spool, content)
+    return version
+
+
+def _is_recent(status: os.stat_result, started_ns: int) -> bool:
+    """Return whether a file could change again within the resolution of its times."""
+    resolution_ns = _SECOND_NS // 50 if status.st_ctime_ns % _SECOND_NS else 2 * _SECOND_NS
+    times_ns = (status.st_ctime_ns, status.st_mtime_ns)
+    return any(-resolution_ns <= time_ns - started_ns < 600 * _SECOND_NS for time_ns in times_ns)
+
+
+def encode_snapshot(snapshot: Snapshot) -> dict[str, Any]:
+    """Return a snapshot as fields of a record. Most readers need no `files`, so they are a text."""
+    return {
+        "files": json.dumps(snapshot.files),
+        "omitted": snapshot.omitted,
+        "size_bytes": sum(version.size_bytes for version in snapshot.files.values()),
+    }
+
+
+def decode_snapshot(record: Mapping[str, Any]) -> Snapshot:
+    """Return the snapshot in a record, or an empty one."""
+    files = json.loads(record.get("files", "{}"))
+    versions = map(FileVersion._make, files.values())
+    return Snapshot(dict(zip(files, versions, strict=True)), _decode_omitted(record))
+
+
+def _decode_omitted(record: Mapping[str, Any]) -> dict[str, tuple[str, int]]:
+    return {path: (reason, stamp) for path, (reason, stamp) in record.get("omitted", {}).items()}
