@@ -8,6 +8,7 @@
     connections The calls to HTTP APIs and MCP servers, with their secrets and approvals.
     routines    Standing work: schedules, conditions, watched folders and reminders.
     briefing    The data that a turn is given, and its text.
+    replication The copies of an agent on its owner's other machines.
     runner      Begin a turn, run it in a process, and end it.
     files       The files that a turn may attach to its messages.
     web         Read public web pages.

@@ -12,6 +12,7 @@
                  receipts/<cluster>/<author>.json
                  links/<cluster>.json, summaries.json
                  blobs/<sha256>
+                 copies/<reader>/<agent>/manifest, <sha256>
 
 A name that does not match its format exactly is ignored, which covers the conflict copies and
 temporary files of sync tools. Numbers are decimal without leading zeros. This module does no I/O.
@@ -45,7 +46,7 @@ _ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
 PROBE_FILE = "canary"
 _PUBLIC = LazyPattern(
     rf"NETWORK\.json\Z|(?:{CHARTER}|{ORDERS})/"
-    rf"|{PEERS}/[^/]+/(?:(?:card\.json|heartbeat\.json|{PROBE_FILE})\Z|blobs/)"
+    rf"|{PEERS}/[^/]+/(?:(?:card\.json|heartbeat\.json|{PROBE_FILE})\Z|blobs/|copies/)"
 )
 
 
@@ -213,6 +214,11 @@ def mail_folder(name: str, recipient: str) -> str:
 def blobs_folder(name: str) -> str:
     """Return the path of the folder that holds a peer's attachments."""
     return f"{PEERS}/{name}/blobs"
+
+
+def copies_folder(name: str) -> str:
+    """Return the path of the folder in which a peer offers and acknowledges copies of agents."""
+    return f"{PEERS}/{name}/copies"
 
 
 def receipts_folder(name: str, cluster: str) -> str:

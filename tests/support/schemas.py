@@ -21,6 +21,7 @@ from peer.bus.delivery.heartbeat_sections import (
 from peer.extensions.collective.wire.summary import Summary
 from peer.home.item_kinds import find_body_type, list_item_kinds
 from soma_protocol import limits, page
+from soma_protocol.copies import CopyManifest
 from soma_protocol.governance.documents import (
     Charter,
     Decision,
@@ -45,6 +46,7 @@ _PEER_DOCUMENTS = {  # Signed by one peer.
     "leases": LeaseList,
     "page": page.PageHeader,
     "card": Card,
+    "copy": CopyManifest,
     "heartbeat": Heartbeat,
     "receipt": Receipt,
     "summary": Summary,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
@@ -211,12 +212,19 @@ class RoutineStore(Store):
 
     def save_files(self, name: str, signatures: Mapping[str, str]) -> None:
         """Replace the result of `load_files`, keeping its order."""
-        self._db.write("DELETE FROM watched_file WHERE routine = ?", name)
+        # Unchanged rows stay, so that they are not sent to the agent's copies again.
+        remaining = deque(signatures.items())
+        sql = "SELECT rowid, path, signature FROM watched_file WHERE routine = ? ORDER BY rowid"
+        for row_id, path, signature in self._db.read(sql, name):
+            if remaining and remaining[0] == (_decode(path), signature):
+                remaining.popleft()
+            else:
+                self._db.write("DELETE FROM watched_file WHERE rowid = ?", row_id)
         self._db.write_many(
             "INSERT INTO watched_file (routine, path, signature) VALUES (?, ?, ?)",
             [
                 (name, path.encode(errors="surrogatepass"), signature)
-                for path, signature in signatures.items()
+                for path, signature in remaining
             ],
         )
 

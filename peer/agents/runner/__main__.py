@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from peer.agents.peers import open_host
+from peer.agents.replication.machines import exchanges_copies
 from peer.agents.runner import launcher
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
@@ -30,6 +31,7 @@ from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
+from soma_registry.batch import get_batching
 
 _RUNNERS = ExtensionPoint[Callable[[RunningTurn], TurnResult]]("runners")
 _LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
@@ -49,10 +51,21 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
                         _end_turn(peer, turn_id, _run_turn(turn))
                     break
             sleep_ms(_LOCK_RETRY_MS)
+        if exchanges_copies(peer):
+            _send_copies(peer)
         for hooks in list_hooks(TurnHooks):
             hooks.follow_turn(peer, host)
         if ticker_module and (_has_more_work(peer) or not delegate_tick(peer, host)):
             _tick_after_turn(peer, host, load_ticker(ticker_module))
+
+
+def _send_copies(peer: LocalPeer) -> None:
+    """Publish the turn's results at once, unless that would cost a push of its own."""
+    from peer.agents.replication.send import send_copies
+
+    if not get_batching(peer.share).is_rate_limited:
+        with suppress(SomaError):  # It is recorded, and the next tick tries again.
+            send_copies(replace(peer, raw_share=start_watchdog(peer.raw_share, peer.clock)))
 
 
 def _has_more_work(peer: LocalPeer) -> bool:

@@ -599,6 +599,14 @@ CREATE INDEX call_journal ON call (journal_id);
 CREATE INDEX call_open ON call (entry_id) WHERE state IN ('held', 'approved', 'sending', 'unknown');
 CREATE INDEX call_lasting ON call (entry_id) WHERE is_lasting;
 
+-- The rows that some copy of an agent may lack; see `peer.agents.replication.rows`.
+CREATE TABLE row_change (
+    version    INTEGER PRIMARY KEY AUTOINCREMENT,
+    table_name TEXT NOT NULL,
+    key        NOT NULL,
+    UNIQUE (table_name, key)
+);
+
 -- An agent's routines and reminders. `peer.agents.routines.store` describes the columns.
 CREATE TABLE routine (
     name                TEXT PRIMARY KEY,

@@ -189,6 +189,14 @@ HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read 
 EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
 TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
 
+# Owned by peer.agents.replication. Families are by the other peer and the agent.
+AGENT_COPY = BytesKey("agent_copy")  # The version that a copy holds, or that an agent last sent.
+COPY_HOLDERS = TextKey("copy_holders")  # The machines that have acknowledged one, with spaces.
+COPY_PROBLEM = TextKey("copy_problem")  # Why the last one could not be sent.
+COPY_SCANNED_AT = IntKey("copy_scanned_at")  # When the agent's directory was last read for one.
+COPY_OFFER = KeyFamily(BytesKey, "copy_offer")  # The updates that are not yet acknowledged.
+COPY_MANIFEST_STAMP = KeyFamily(TextKey, "copy_manifest_stamp")  # Of the last one received.
+
 # Owned by peer.interfaces.views.
 
 # Owned by peer.interfaces.web. Families are by the hash of a secret, and hold its expiry time.

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.agents.replication.machines import exchanges_copies
 from peer.bus.delivery import key_state, pushes
 from peer.bus.delivery.history import truncate_history
 from peer.bus.delivery.pending import deliver_pending
@@ -47,7 +48,7 @@ from peer.trust.governance.authorization import (
 )
 from peer.trust.governance.escalations import send_escalations
 from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError, ShareUnavailableError
+from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.governance.documents import describe_halts
 from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder
@@ -357,6 +358,9 @@ def _write_files(tick: Tick) -> int:
     )
     if authorization.may_act:
         deliver_pending(peer, report, is_pushing=is_due)
+    if exchanges_copies(peer):  # Before the receipts, so that acknowledged mail is in the copies.
+        is_free = is_due or batching.has_deferred_writes() or not batching.is_rate_limited
+        _exchange_copies(peer, report, may_write=is_free)
     if is_due or batching.has_deferred_writes():
         schedule_progress_receipts(peer)
         write_due_receipts(peer, report)
@@ -367,6 +371,20 @@ def _write_files(tick: Tick) -> int:
     if is_due or batching.has_deferred_writes():
         return publish_current_heartbeat(peer, halted=authorization.halted)
     return peer.home.state.get(state_keys.HEARTBEAT_SEQ)
+
+
+def _exchange_copies(peer: LocalPeer, report: TickReport, *, may_write: bool) -> None:
+    from peer.agents.replication import receive, send
+
+    try:
+        if not is_agent_home(peer.home):
+            receive.receive_copies(peer, may_write=may_write)
+        elif may_write:
+            send.send_copies(peer)
+    except ShareUnavailableError:
+        raise
+    except SomaError as error:  # The mail must still flow.
+        report.problems.append(f"an agent's copy was not updated: {error}")
 
 
 def _finish_erasures(tick: Tick) -> None:
