@@ -1,6 +1,7 @@
 """Describe the user's agents and their turns.
 
-An agent of this machine is read from its database, and one of another machine from its heartbeat.
+An agent of this machine is read from its database. The state of any other comes from its heartbeat,
+and its turns from the copy that this machine holds.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 
 from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.definition.config import dump_agent_config, load_agent_config
@@ -19,12 +20,17 @@ from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.journal.descriptions import JournalAction, describe_actions
 from peer.agents.journal.store import JournalStore
 from peer.agents.peers import open_hosted_agent
+from peer.agents.replication import status as copy_status
+from peer.agents.replication.copies import load_description, view_copy
 from peer.agents.routines.status import list_routines
 from peer.agents.runner import launcher
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.bus.delivery.spending import list_remote_usage
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
@@ -66,6 +72,7 @@ class AgentSummary(JsonModel):
             agent of another machine.
         pending_edit: The path of its `agent.toml` if that has an edit that is not in effect, or "".
             It is "" for an agent of another machine.
+        copies: Its copies on the other machines, or None if it is damaged or not admitted.
         missing_secrets: The keys of the secrets that its connections lack. There are none for an
             agent of another machine.
         connection_problems: Likewise, a sentence with the fix for each connection whose last use
@@ -90,6 +97,7 @@ class AgentSummary(JsonModel):
     reads_linked_insights: bool = False
     guest_messages: int = 0
     pending_edit: str = ""
+    copies: copy_status.CopyStatus | None = None
     missing_secrets: Sequence[str] = ()
     connection_problems: Sequence[str] = ()
 
@@ -161,6 +169,19 @@ def open_local_agents(
     raise NotFoundError(f"this machine has no agent {name or ''}".rstrip(), "see `peer agent list`")
 
 
+@contextmanager
+def open_agent_records(peer: LocalPeer, name: str) -> Iterator[LocalPeer | None]:
+    """Yield a peer's agent for reading, or else its copy, which has no `folder`, or else None."""
+    if get_authorization(peer).get_host(name) == peer.name:
+        with open_home_peer(peer, peer.full_address(name)) as agent:
+            yield agent
+    elif copy := copy_status.find_current_copy(peer, name):
+        with view_copy(peer, copy) as agent:
+            yield agent
+    else:
+        yield None
+
+
 def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Iterator[AgentSummary]:
     roster = get_authorization(peer).roster
     for member in roster.members if roster else ():
@@ -179,7 +200,10 @@ def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Itera
                 is_outdated = (status.last_turn_at or 0) < peer.clock.wall_ms() - DAY_MS
                 daily_cost = 0 if is_outdated else status.daily_cost
                 status = replace(status, state="offline", reason=reason, daily_cost=daily_cost)
-        yield _summarize(member.name, member.host, status, is_local=False)
+        summary = _summarize(member.name, member.host, status, is_local=False)
+        if peer.name == host and roster.have_same_user(host, member.host):
+            summary = replace(summary, copies=copy_status.describe_held_copy(peer, member.name))
+        yield summary
 
 
 def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSummary | None:
@@ -202,6 +226,7 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
                 find_allowed_ids(agent, Action.SHOW_TEXT, direct, is_accepted=True)
             )
             pending_edit = find_pending_edit(agent.home)
+            copies = None if status.state == "joining" else copy_status.describe_sent_copies(agent)
             broken = _list_connection_problems(agent)
             missing = load_agent_config(agent.home).list_missing_keys(
                 load_connection_secrets(folder)
@@ -214,6 +239,7 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
         summary,
         guest_messages=guest_count,
         pending_edit=pending_edit,
+        copies=copies,
         missing_secrets=missing,
         connection_problems=() if missing else broken,
     )
@@ -258,6 +284,7 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
     omissions += senders.list_omissions(agent)
+    omissions += copy_status.list_copy_omissions(load_description(agent.home))
     return dump_agent_config(config) | {
         "zone": agent.settings.schedule.zone,
         "grants": [
@@ -282,9 +309,10 @@ def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
             continue
         turns = None
         usage = list_remote_usage(peer, agent.name, since_ms)
-        with open_home_peer(peer, peer.full_address(agent.name)) as local:
+        with open_agent_records(peer, agent.name) as local:
             if local is not None:
                 turns = local.home[TurnStore].list_turns_since(since_ms)
+            if local is not None and local.folder:  # A heartbeat may be newer than a copy.
                 usage = local.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
         yield {
             "name": agent.name,
@@ -306,6 +334,19 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
         )
         for turn in reversed(agent.home[TurnStore].list_turns(limit))
     ]
+
+
+def read_turn_messages(agent: LocalPeer, turn_id: int) -> tuple[TurnSummary, list[Message]]:
+    """Return a turn with the messages that it was given and has sent, or raise `NotFoundError`."""
+    turn = agent.home[TurnStore].get_turn(turn_id)
+    if turn is None:
+        raise NotFoundError(
+            f"{agent.name} has no turn {turn_id}", f"list them with `peer agent log {agent.name}`"
+        )
+    summary = _summarize_turn(agent, turn)
+    ids = [*(cause["id"] for cause in summary.causes), *(action.id for action in summary.actions)]
+    stored = [message for item_id in ids if item_id and (message := find_message(agent, item_id))]
+    return summary, Mailbox(agent.home, agent.identity).to_messages(stored)
 
 
 def list_waiting_work(agent: LocalPeer) -> list[Row]:

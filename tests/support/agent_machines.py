@@ -65,7 +65,7 @@ class Machine(PeerCli):
         return texts
 
 
-def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch, *options: str) -> Machine:
     """Return the machine of the steward kay. No machine gets a job or starts a turn's process."""
     monkeypatch.setattr("peer.service.scheduling.install.list_schedulers", list)
     monkeypatch.setattr("peer.agents.runner.launcher.start_turn", lambda *_: None)
@@ -79,6 +79,7 @@ def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
         "--no-passphrase",
         "--every",
         "never",
+        *options,
         env={"USER": "kay", "LOGNAME": "kay"},
     )
     return laptop

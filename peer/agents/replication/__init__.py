@@ -3,6 +3,7 @@
     machines  The machines that may hold an agent's copy.
     rows      Track, read and write the rows of an agent's database that a copy has.
     copies    The copies that a machine holds.
+    status    Where an agent's copies are, for its owner.
     channel   The signed and encrypted files that two peers exchange about one agent.
     updates   Encode the changes between two versions, and apply them to a copy.
     send      Offer updates until they are acknowledged.

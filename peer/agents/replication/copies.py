@@ -43,6 +43,7 @@ class AgentCopy:
         omitted: The reason for each file that is left out, by its path. The list may be cut.
         omitted_count: The number of files that are left out.
         attachments: The hashes of the attachments that it has.
+        problem: Why its files are older than its rows, or "".
     """
 
     name: wire.PeerName
@@ -59,6 +60,7 @@ class AgentCopy:
     omitted: dict[str, str]
     omitted_count: wire.Count
     attachments: tuple[wire.Hash, ...]
+    problem: str = ""
 
     def encode(self) -> bytes:
         """Return it as JSON, without the local directory."""
@@ -82,8 +84,14 @@ def get_copy_folder(host: LocalPeer, name: str) -> str:
 
 def list_copy_names(host: LocalPeer) -> list[str]:
     """Return the names of the agents of which a machine may hold a copy."""
+    return [*map(os.path.basename, list_copy_folders(host.folder))] if host.folder else []
+
+
+def list_copy_folders(host_folder: str) -> list[str]:
+    """Return the directories of the copies in a machine's identity directory."""
+    parent = os.path.join(host_folder, _COPIES_FOLDER)
     with suppress(OSError):
-        return sorted(os.listdir(get_copy_folder(host, ""))) if host.folder else []
+        return [os.path.join(parent, name) for name in sorted(os.listdir(parent))]
     return []
 
 

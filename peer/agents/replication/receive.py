@@ -7,7 +7,7 @@ Once a day each is read again, which restores a lost acknowledgement.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from peer.agents.replication.channel import Channel
 from peer.agents.replication.copies import (
@@ -17,12 +17,14 @@ from peer.agents.replication.copies import (
     get_copy_folder,
     list_copy_names,
 )
-from peer.agents.replication.machines import COPY_PROBLEM, list_other_machines
+from peer.agents.replication.machines import COPY_PROBLEM, exchanges_copies, list_other_machines
 from peer.agents.replication.send import forward_copies
 from peer.agents.replication.updates import apply_update, read_description
 from peer.home import lock
-from peer.home.local_peer import LocalPeer
+from peer.home.agent_facts import find_host_folder, is_agent_home
+from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
+from peer.home.storage.paths import list_identities
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.copies import CopyManifest
@@ -35,6 +37,7 @@ from soma_protocol.errors import (
     SomaError,
 )
 from soma_registry import layout
+from soma_registry.batch import get_batching
 
 
 def receive_copies(host: LocalPeer, *, may_write: bool = True) -> None:
@@ -61,6 +64,24 @@ def receive_copies(host: LocalPeer, *, may_write: bool = True) -> None:
         _record_problems(host, problems)
         if may_write:
             forward_copies(host)
+
+
+def refresh_copies(host: LocalPeer) -> None:
+    """Fetch the latest versions before the copies are used, if the shared folder answers."""
+    if exchanges_copies(host) and not is_agent_home(host.home):
+        with suppress(SomaError), get_batching(host.share).snapshot(allow_cached=True):
+            host.call_with_timeout(lambda: host.raw_share.list_names("", 1))
+            receive_copies(host, may_write=False)
+
+
+def refresh_home_copies(home: str) -> None:
+    """Call `refresh_copies` for each machine's peer in a `PEER_HOME`."""
+    for folder, identity in list_identities(home, "peers", errors=[]):
+        if find_host_folder(folder) is None:
+            with suppress(SomaError):
+                host = open_peer(folder, identity, defer_key=True)
+                with closing(host.home):
+                    refresh_copies(host)
 
 
 def _record_problems(host: LocalPeer, errors: dict[str, SomaError]) -> None:

@@ -16,13 +16,13 @@ from peer.agents.replication.channel import Channel, is_complete
 from peer.agents.replication.copies import (
     COPIES_LOCK,
     AgentCopy,
-    find_copy,
     list_copy_names,
     load_description,
     open_copy,
 )
 from peer.agents.replication.machines import get_active_key, list_other_machines
 from peer.agents.replication.rows import RowStore
+from peer.agents.replication.status import MAX_FILE_BYTES, find_current_copy
 from peer.agents.replication.updates import Checkpoint, encode_update
 from peer.agents.snapshots import transfer
 from peer.agents.turns.store import TurnStore
@@ -38,8 +38,7 @@ from soma_protocol.governance.documents import Member
 from soma_protocol.records import record, replace
 from soma_registry import layout
 
-MAX_FILE_BYTES = 200 << 20  # Of all files in a copy.
-MAX_ATTACHMENT_BYTES = 100 << 20  # Likewise.
+MAX_ATTACHMENT_BYTES = 100 << 20  # Of all attachments in a copy.
 RESCAN_INTERVAL_MS = HOUR_MS  # The owner's edits between turns are copied after this time.
 RESTART_INTERVAL_MS = HOUR_MS  # A reader that refuses everything gets no more complete copies.
 _MAX_LISTED_OMISSIONS = 50
@@ -106,7 +105,9 @@ def _send_version(agent: LocalPeer, machines: Sequence[Member], *, rescan: bool)
         errors.append(error)
         commit, size_bytes = (previous.commit, previous.size_bytes) if previous else ("", 0)
         files = transfer.FileExport(commit, size_bytes, {"the latest files": str(error)})
-    copy = _record_version(agent, _describe_agent(agent, machines, files), previous)
+    draft = _describe_agent(agent, machines, files)
+    problem = _clean_text(str(errors[0])) if errors else ""
+    copy = _record_version(agent, replace(draft, problem=problem), previous)
     offers = {}
     for machine in machines:
         channel = Channel(agent, machine, agent.name)
@@ -210,10 +211,7 @@ def forward_copies(host: LocalPeer) -> None:
     """
     machines = list_other_machines(host)
     names = []
-    for copy in filter(None, (find_copy(host, name) for name in list_copy_names(host))):
-        member = get_authorization(host).find_member(copy.name)
-        if member is None or (member.active and member.get_key_state(copy.key) != "active"):
-            continue  # Another agent has the name now.
+    for copy in filter(None, (find_current_copy(host, name) for name in list_copy_names(host))):
         for machine in machines:
             if get_active_key(machine) not in copy.machine_keys:
                 channel = Channel(host, machine, copy.name)

@@ -109,6 +109,8 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
     yield f"  messages   {_format_message_counts(status)}"
     if backlog := _format_backlog(status.agents):
         yield format_fact("agents", backlog)
+    for index, line in enumerate(_format_missing_copies(status.agents)):
+        yield format_fact("" if index else "copies", line)
     yield from added["work"] + added["charter"]
     if status.awaiting_approval:
         count = format_count(status.awaiting_approval, "request waits", "requests wait")
@@ -183,6 +185,20 @@ def _format_backlog(agents: Sequence[AgentSummary]) -> str:
         f"{format_count(questions, 'question')} unanswered" if questions else "",
     ]
     return ", ".join(filter(None, counts))
+
+
+def _format_missing_copies(agents: Sequence[AgentSummary]) -> Iterator[str]:
+    """Yield a line for the agents that have no copy, and for those whose copies lack files."""
+    groups = defaultdict(list)
+    for agent in agents:
+        if agent.copies and not agent.copies.machines:
+            place = "on another machine" if agent.is_local else "on this machine"
+            groups[f"no copy {place}"].append(agent.name)
+        elif agent.copies and agent.copies.omitted_count:
+            groups["files left out"].append(agent.name)
+    for problem, (first, *others) in groups.items():
+        more = f", and {len(others)} more" if others else ""
+        yield f"{problem}: `peer agent show {first}`{more}"
 
 
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:

@@ -50,6 +50,10 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             text = f"{name} could not use a connection when it last tried"
             remedy = f"see the cause with `peer agent show {name}`"
             items.append(make_action_item(peer, "connection", name, text, remedy, severity="warn"))
+        if agent.copies and agent.copies.problem:
+            text = f"the copies of {name} are not up to date"
+            remedy = f"see the cause with `peer agent show {name}`"
+            items.append(make_action_item(peer, "stale_copy", name, text, remedy, severity="warn"))
         if agent.pending_edit:
             text = f"{name}'s agent.toml has an edit that is not in effect"
             remedy = f"review and apply it with `peer agent add {name}`"

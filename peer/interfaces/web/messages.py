@@ -1,4 +1,4 @@
-"""The dashboard's pages of conversations: the user's own, and those of this machine's agents.
+"""The dashboard's pages of conversations: the user's own, and those of the user's agents.
 
 The query parameter `agent` selects an agent's mailbox. That is only read: nothing in it is marked
 as read, because the agent's next turn would miss it, and no reply is sent in the agent's name.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.agents.status import list_agents
+from peer.agents.status import list_agents, open_agent_records
 from peer.bus.mail.message import Message
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
@@ -18,7 +18,6 @@ from peer.interfaces.views.status import list_neighbours
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import open_home_peer
 from soma_protocol.errors import NotFoundError
 
 MAX_CONVERSATIONS = 40
@@ -48,16 +47,15 @@ def _open_mailbox(peer: Peer, agent: str) -> Iterator[Peer]:
     """Yield the agent with a name, or `peer` itself for "".
 
     Raises:
-        NotFoundError: This machine does not host such an agent for `peer`.
+        NotFoundError: This machine has neither such an agent nor a copy of it.
     """
     if not agent:
         yield peer
         return
-    is_hosted = get_authorization(peer.local).get_host(agent) == peer.name
-    with open_home_peer(peer.local, peer.local.full_address(agent)) as local:
-        if local is None or not is_hosted:
+    with open_agent_records(peer.local, agent) as local:
+        if local is None:
             raise NotFoundError(
-                f"{agent} is not an agent of this machine, so its mail cannot be read here",
+                f"this machine has no copy of {agent}, so its mail cannot be read here",
                 "run `peer web` on its machine",
             )
         yield Peer.from_local(local)
@@ -81,7 +79,8 @@ def build_messages_page(peer: Peer, request: PageRequest) -> Page:
         latest = open_mailbox(mailbox).list_conversations(before_row_id, MAX_CONVERSATIONS)
         if latest and not message_id:
             thread = mailbox.thread(latest[0].id)
-        trace = mailbox.trace(trace_id) if trace_id else None
+        is_copy = bool(agent) and mailbox.local.folder is None  # It has no pages or receipts.
+        trace = mailbox.trace(trace_id) if trace_id and not is_copy else None
     received = [
         message
         for message in thread
@@ -107,6 +106,7 @@ def build_messages_page(peer: Peer, request: PageRequest) -> Page:
         "participants": list(dict.fromkeys([*map(name_author, thread), *recipients])),
         "reply_to": received[-1] if received and not agent else None,
         "trace": trace,
+        "is_copy": is_copy,
     }
     subject = filters.format_title(thread[0].text) if message_id and thread else ""
     return Page("messages.html", "Messages", subject or "Messages", values)

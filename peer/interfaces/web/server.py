@@ -37,6 +37,7 @@ from starlette.responses import (
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from peer.agents.replication.copies import list_copy_folders
 from peer.home.agent_facts import list_agent_folders
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage import open_home_in
@@ -411,7 +412,7 @@ async def stream_changes(
             # Open connections to a hundred agents would exceed the usual limit on open files.
             databases = [
                 os.path.join(agent_folder, DATABASE_FILE + suffix)
-                for agent_folder in list_agent_folders(folder)
+                for agent_folder in (*list_agent_folders(folder), *list_copy_folders(folder))
                 for suffix in ("", "-wal")
             ]
             current = home.db.get_data_version(), list(map(_stat_file, (*paths, *databases)))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from threading import Thread
 
+from peer.agents.replication.receive import refresh_copies
 from peer.home.clock import Clock
 from peer.home.safe_call import call_safely
 from peer.home.text import one_line
@@ -72,6 +73,7 @@ class DashboardSync:
         """Bring the home up to date, and return the reason if that is impossible."""
         with self._open_peer() as peer:
             refresh_views(peer.local)
+            refresh_copies(peer.local)
             paths, self._visible_pages = self._visible_pages, set()
             for page_set in PAGES.load_all():
                 page_set.sync(peer, paths)

@@ -1,8 +1,8 @@
 """The dashboard's opening page, and the page of one agent.
 
 Both start from `build_status`, so that they agree with `peer status`. Only the summaries of turns
-and the conversations are added. They come from the databases of this machine's agents, and are
-therefore unavailable for an agent of another machine.
+and the conversations are added. They come from the databases of this machine's agents, and from its
+copies of the others.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.agents.status import AgentSummary, TurnSummary, list_agent_turns
+from peer.agents.status import AgentSummary, TurnSummary, list_agent_turns, open_agent_records
 from peer.bus.mail.mailbox import Mailbox
 from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
@@ -26,7 +26,6 @@ from peer.interfaces.web.models import Page, PageRequest
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
-from peer.trust.governance.home_peers import open_home_peer
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 
@@ -70,8 +69,8 @@ def _read_agent(
     peer: Peer, agent: AgentSummary, max_turns: int
 ) -> tuple[list[TurnSummary], list[Row]]:
     """Return an agent's latest turns and conversations, newest first, if this home has them."""
-    with open_home_peer(peer.local, peer.local.full_address(agent.name)) as local:
-        if local is None or not agent.is_local:
+    with open_agent_records(peer.local, agent.name) as local:
+        if local is None:
             return [], []
         messages = Mailbox(local.home, local.identity).list_conversations(None, MAX_CONVERSATIONS)
         conversations = [describe_conversation(message, agent.name) for message in messages]
@@ -81,7 +80,7 @@ def _read_agent(
 def _describe_agent(
     peer: Peer, status: Status, agent: AgentSummary, turns: Sequence[TurnSummary]
 ) -> Row:
-    """Return an agent's JSON with its `heartbeat`, its `obstacle` and its local `last_turn`."""
+    """Return an agent's JSON with its `heartbeat`, its `obstacle` and its `last_turn`."""
     neighbour = next((entry for entry in status.neighbours if entry.name == agent.name), None)
     now_ms = peer.local.clock.wall_ms()
     return agent.to_json() | {
@@ -128,7 +127,6 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "activity_paths": {"message": "/messages/", "insight": "/knowledge/", "peer": "/network#"},
         "item_links": {},
         "machines": machines,
-        "remote_machines": sorted({agent.machine for agent in status.agents if not agent.is_local}),
     }
     title = " ".join([*problems, attention_text]).strip()
     return Page("team.html", "Team", title or "No problems.", values)

@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from peer.agents.snapshots import transfer
 from tests.support import fork_server
 
 PROCESS_MARKERS = ("journey", "integration", "slow")
@@ -63,6 +64,16 @@ def may_start_processes(item: pytest.Item) -> bool:
     if item.get_closest_marker("costly"):
         return False
     return any(map(item.get_closest_marker, PROCESS_MARKERS))
+
+
+@pytest.fixture(autouse=True)
+def _copy_no_files(request: pytest.FixtureRequest) -> Generator[None]:
+    """Let the copies of a unit test's agents have only rows, because their files need git."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not may_start_processes(request.node):
+            nothing = transfer.FileExport("", 0, {})
+            patch.setattr(transfer, "export_files", lambda *_, **__: nothing)
+        yield
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

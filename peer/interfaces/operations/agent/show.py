@@ -8,6 +8,8 @@ from datetime import datetime
 from peer.agents.definition.config import Routine
 from peer.agents.definition.description import describe_trigger
 from peer.agents.definition.paths import shorten_path
+from peer.agents.replication.receive import refresh_copies
+from peer.agents.replication.status import find_current_copy, format_copies, list_copy_omissions
 from peer.agents.routines.status import RoutineStatus
 from peer.agents.status import (
     AgentSummary,
@@ -38,9 +40,10 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
     """Explain an agent: its grants, routines and waiting work.
 
     This shows the definition that is in effect, and anything that is left out. Only the agent's own
-    machine knows more than its role, state and cost.
+    machine knows more than its role, state, cost and copy.
     """
     fetch_presence(peer)
+    refresh_copies(peer)
     summary = next((agent for agent in list_agents(peer) if agent.name == name), None)
     if summary is None:
         raise NotFoundError(f"you have no agent named {name[:40]}", "see `peer agent list`")
@@ -49,6 +52,8 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
     if summary.is_local and summary.state != "damaged":
         [agent] = open_local_agents(peer, find_host_folder(peer.folder) or peer.folder, name)
         details = explain_agent(peer, agent, summary)
+    elif not summary.is_local:
+        details = {"omissions": list_copy_omissions(find_current_copy(peer, name))}
     return Result(details | value, _format_agent(summary, details))
 
 
@@ -56,13 +61,16 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
     state = f"{agent.state}: {agent.reason}" if agent.reason else agent.state
     yield f"{output.bold(agent.name)} on {agent.machine} is {output.sanitize_line(state)}"
     yield from _format_line(agent.role, "  role: ")
-    if details:
+    if "directory" in details:
         yield from _format_line(shorten_path(details["directory"]), "  directory: ")
     last_turn = f"{format_minute(agent.last_turn_at)} UTC" if agent.last_turn_at else "never"
     yield f"  last turn: {last_turn}; cost in 24 hours: {format_usd(agent.daily_cost)}"
+    for index, line in enumerate(format_copies(agent.copies) if agent.copies else ()):
+        yield from _format_line(line, "    " if index else "  copies: ")
     if not agent.is_local:
+        yield from _format_items(details["omissions"], "!")
         yield f"for more, run this on {agent.machine}: peer agent show {agent.name}"
-    if not details:
+    if "directory" not in details:
         return
     grants = [*_format_items(details["grants"], "-"), *_format_items(details["risks"], "!")]
     for title, lines in (

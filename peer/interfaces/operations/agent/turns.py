@@ -10,6 +10,9 @@ from typing import Annotated
 from peer.agents.connections.store import CALL
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
+from peer.agents.replication.copies import AgentCopy, view_copy
+from peer.agents.replication.receive import refresh_copies
+from peer.agents.replication.status import find_current_copy
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
 from peer.agents.routines.status import find_agent_problem
@@ -21,18 +24,20 @@ from peer.agents.status import (
     list_agents,
     open_local_agents,
     read_turn_files,
+    read_turn_messages,
 )
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnStore
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row, format_count, format_minute, format_usd, one_line
+from peer.home.text import Row, format_count, format_minute, format_timestamp, format_usd, one_line
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_path
 from peer.service.tick.agents import tick_agent
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import SomaError, UsageError
 
 _STOP_ATTEMPTS = 300
@@ -54,19 +59,45 @@ def show_log(
     """Show what an agent has done in its turns.
 
     Each turn has its causes, the actions in its journal and its final text. With the number of a
-    TURN, show its briefing and its output. The log is kept on the agent's machine.
+    TURN, show its briefing and its output. Your other machines show their copy of the log, with
+    a TURN's messages instead.
 
     Args:
         limit: Number of turns to list.
     """
+    if get_authorization(peer).get_host(name) != peer.name:
+        refresh_copies(peer)
+        if copy := find_current_copy(peer, name):
+            return _show_copied_log(peer, copy, turn, limit)
     [agent] = _open_agents(peer, name, is_all=False)
     if turn is not None:
         files = read_turn_files(agent, turn)
         return Result(files, _format_files(files))
+    return _list_turns(agent, limit)
+
+
+def _show_copied_log(
+    host: LocalPeer, copy: AgentCopy, turn: int | None, limit: int
+) -> Result[Sequence[TurnSummary] | Row]:
+    time = format_minute(format_timestamp(copy.taken_at))
+    source = f"from this machine's copy, last changed {time} UTC"
+    with view_copy(host, copy) as agent:
+        if turn is None:
+            return _list_turns(agent, limit, source)
+        summary, messages = read_turn_messages(agent, turn)
+    *lines, _ = _format_turns(copy.name, [summary])
+    for message in messages:
+        lines.append(output.bold(output.sanitize_line(f"{message.sender} to {message.to}")))
+        lines += format_quoted_text(message.text)
+    value = summary.to_json() | {"messages": [message.to_json() for message in messages]}
+    return Result(value, lines, [source, f"its briefing, output and diff are on {copy.machine}"])
+
+
+def _list_turns(agent: LocalPeer, limit: int, *notes: str) -> Result[Sequence[TurnSummary] | Row]:
     turns = list_agent_turns(agent, limit)
     has_more = turns and turns[0].id > 1 and len(turns) == limit
     warnings = ["there are earlier turns; raise --limit to see them"] if has_more else []
-    return Result(turns, _format_turns(name, turns), warnings)
+    return Result(turns, _format_turns(agent.name, turns), [*notes, *warnings])
 
 
 @operation(
@@ -258,7 +289,7 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
         if turn.summary:
             yield from format_quoted_text(turn.summary)
     if turns:
-        yield output.dim(f"for a turn's briefing and output: peer agent log {name} {turns[-1].id}")
+        yield output.dim(f"for a turn's details: peer agent log {name} {turns[-1].id}")
     else:
         yield f'No turns yet; start one with `peer send {name} "Hello" --wait answer`'
 

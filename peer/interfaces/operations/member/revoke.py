@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Annotated
 
+from peer.agents.replication.receive import refresh_home_copies
 from peer.home.effective_documents import apply_revocations
 from peer.home.extension_points import list_hooks
 from peer.home.storage.paths import is_git_url
@@ -66,6 +67,7 @@ def revoke(
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope) if scope else default_scope
     agents = list_hosted_agents(signing, keys, resolved_scope)
+    refresh_home_copies(signing.home)  # Updates that a revoked key has signed are refused.
     digests = revoke_keys(signing, keys, resolved_scope, reason, agents)
     fingerprints = [format_key_fingerprint(key) for key in keys]
     after = signing.load_catalog()
