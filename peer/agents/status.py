@@ -338,7 +338,7 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
 
 def read_turn_messages(agent: LocalPeer, turn_id: int) -> tuple[TurnSummary, list[Message]]:
     """Return a turn with the messages that it was given and has sent, or raise `NotFoundError`."""
-    turn = agent.home[TurnStore].get_turn(turn_id)
+    turn = agent.home[TurnStore].find_turn(turn_id)
     if turn is None:
         raise NotFoundError(
             f"{agent.name} has no turn {turn_id}", f"list them with `peer agent log {agent.name}`"

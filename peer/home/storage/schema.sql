@@ -1,4 +1,4 @@
--- The database of one identity. It is a single file that never leaves its machine.
+-- The database of one identity. The file never leaves its machine; some of an agent's rows do.
 --
 -- Wall-clock times are milliseconds since 1970. The home's *age* is the monotonic time for which it
 -- has existed; columns named `day` hold it in days. A column named `item` holds an item's id.
