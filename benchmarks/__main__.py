@@ -11,6 +11,7 @@ BENCHMARKS = (
     "agents",
     "answer",
     "commands",
+    "copies",
     "daemon",
     "delivery",
     "backlog",

@@ -263,11 +263,6 @@ class TurnStore(Store):
             if all(word in turn.summary.casefold() for word in folded)
         ][:limit]
 
-    def find_turn(self, turn_id: int) -> TurnRecord | None:
-        """Return the turn with an id, or None."""
-        row = self._db.read_one(f"{_SELECT_TURN} WHERE id = ?", turn_id)
-        return None if row is None else TurnRecord(*row)
-
     def get_last_turn(self) -> TurnRecord | None:
         """Return the newest turn, or None."""
         return next(iter(self.list_turns(1)), None)
