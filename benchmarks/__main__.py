@@ -10,6 +10,7 @@ import sys
 BENCHMARKS = (
     "agents",
     "answer",
+    "memory",
     "commands",
     "copies",
     "daemon",

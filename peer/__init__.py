@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from peer.agents.briefing.models import TurnCause as TurnCause
     from peer.agents.briefing.models import TurnGoal as TurnGoal
     from peer.agents.briefing.models import TurnInsight as TurnInsight
+    from peer.agents.briefing.models import TurnMemory as TurnMemory
     from peer.agents.briefing.models import TurnMessage as TurnMessage
     from peer.agents.briefing.team import Announced as Announced
     from peer.agents.briefing.team import Overlap as Overlap
@@ -94,6 +95,7 @@ _MODULES = {
         "TurnCause",
         "TurnGoal",
         "TurnInsight",
+        "TurnMemory",
         "TurnMessage",
     ),
     "peer.agents.routines.status": ("RoutineStatus",),

@@ -52,6 +52,7 @@ class PrivateRecord(NamedTuple):
         author: A full address, or "" for the local peer.
         at: The time at which it was recorded, in Unix milliseconds.
         words: The query words that occur in it.
+        is_part: Whether `text` is already an excerpt.
     """
 
     id: str
@@ -62,6 +63,7 @@ class PrivateRecord(NamedTuple):
     topics: Sequence[str]
     at: int
     words: Sequence[str]
+    is_part: bool = False
 
 
 class CallerContext(NamedTuple):

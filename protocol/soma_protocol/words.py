@@ -2,7 +2,8 @@
 
 An identifier such as `getUserById` or `get_user_by_id` yields its joined form and its parts, so
 either style finds the other. Chinese, Japanese and Korean yield overlapping character pairs,
-because they have no spaces or attach particles to words. Stop words are indexed, but they are not
+because they have no spaces or attach particles to words. Thai, Lao, Khmer and Burmese have no
+spaces either, but few letters, so they yield triples. Stop words are indexed, but they are not
 content words. Stemming is left to the full-text index.
 
 Homes store these words, so a change to `expand_for_index` requires rebuilding their indexes.
@@ -39,6 +40,9 @@ STOP_WORDS = frozenset((_STOP_WORD_TEXT + _OTHER_STOP_WORD_TEXT).split())
 
 # Hangul, kana and Han characters.
 _CJK = "\u3040-\u30fa\u30fc-\u30ff\u3400-\u9fff\uac00-\ud7a3\uf900-\ufaff\U00020000-\U0003ffff"
+# The letters and combining marks of Thai, Lao, Burmese and Khmer, without digits and punctuation.
+_UNSPACED = "\u0e01-\u0e3a\u0e40-\u0e4e\u0e81-\u0ece\u1000-\u103f\u1780-\u17d3"
+_FIRST_UNSPACED, _LAST_UNSPACED = _UNSPACED[0], _UNSPACED[-1]
 # Chinese question words and particles. A pair that overlaps one of them is not a word.
 _CHINESE_STOP_WORDS = "为什么|什么|怎么样|怎么|怎样|如何|哪个|哪里|我们|请问|[的了吗呢是]"
 _HIRAGANA = "[\u3040-\u309f]"
@@ -68,11 +72,27 @@ def expand_for_index(text: str) -> str:
         if _is_cjk(token):
             # Single characters are indexed too, because some words have only one.
             words += [*token, *_list_pairs(token)]
+        elif _is_unspaced(token):
+            words += [*_list_pairs(token), *_list_triples(token)]
         elif len(parts := _split_identifier(token)) > 1:
             words += ["".join(parts), *parts]
         else:
             words += parts
     return " ".join(words)
+
+
+def list_derived_words(text: str) -> list[str]:
+    """Return the results of `expand_for_index` that a split at spaces and punctuation misses."""
+    if text.isascii() and not re.search(r"_|[A-Z](?<=\w.)", text):
+        return []
+    plain = set(re.findall(rf"(?:[^\W_]|[{_UNSPACED}])+", text))
+    return [word for word in expand_for_index(text).split() if word not in plain]
+
+
+def list_word_marks() -> str:
+    """Return the combining marks that are parts of words, at which an index must not split."""
+    characters = map(chr, range(ord(_FIRST_UNSPACED), ord(_LAST_UNSPACED) + 1))
+    return "".join(each for each in characters if _is_unspaced(each) and not each.isalnum())
 
 
 def split_words(text: str, *, keep_stop_words: bool = False) -> list[Word]:
@@ -87,6 +107,9 @@ def split_words(text: str, *, keep_stop_words: bool = False) -> list[Word]:
         if _is_cjk(token):
             pairs = (_list_pairs(token) or [token]) if keep_stop_words else _split_cjk(token)
             words += map(Word, pairs)
+            continue
+        if _is_unspaced(token):
+            words += map(Word, _list_triples(token))
             continue
         parts = [part.lower() for part in _split_identifier(token)]
         if len(parts) > 1:
@@ -105,13 +128,14 @@ def split_query(text: str) -> list[str]:
 
 
 def _iter_tokens(text: str) -> Iterator[str]:
-    """Yield the runs of word characters, with CJK characters apart from the others."""
+    """Yield the runs of word characters, with scripts without spaces apart from the others."""
     if text.isascii():
         yield from _WORD.findall(text)
         return
     # These two ligatures expand to whole phrases, which would multiply the work on a hostile text.
     text = text.replace("\ufdfa", " ").replace("\ufdfb", " ")
-    for token in _WORD.findall(unicodedata.normalize("NFKC", text)):
+    pattern = rf"[{_UNSPACED}]+|[^\W{_UNSPACED}]+"
+    for token in re.findall(pattern, unicodedata.normalize("NFKC", text)):
         if token.isascii() or max(token) < "\u3040":
             yield token
         else:
@@ -126,6 +150,14 @@ def _compile_cjk_run() -> re.Pattern[str]:
 
 def _is_cjk(token: str) -> bool:
     return token[0] >= "\u3040" and _compile_cjk_run().match(token) is not None
+
+
+def _is_unspaced(token: str) -> bool:
+    return token[0] >= _FIRST_UNSPACED and re.match(f"[{_UNSPACED}]", token) is not None
+
+
+def _list_triples(run: str) -> list[str]:
+    return [run[start : start + 3] for start in range(len(run) - 2)] or [run]
 
 
 def _split_identifier(token: str) -> list[str]:

@@ -105,7 +105,9 @@ def test_user_finds_all_summaries_and_an_agent_only_its_own(make_team) -> None:
     assert search(OWNER, Caller()) == ["writing", "research"]
     assert search(OWNER, Caller(), author="research") == ["research"]
     assert search(OWNER, Caller(UNREGISTERED)) == []
-    assert search("writing", Caller(UNREGISTERED, program=TURN_PROGRAM)) == ["writing"]
+    assert search("writing", Caller(UNREGISTERED, program=TURN_PROGRAM), kinds=["turn"]) == [
+        "writing"
+    ]
 
 
 @pytest.mark.integration

@@ -73,6 +73,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     """
     # Every tick of an agent imports this module, and most start no turn.
     from peer.agents.briefing.insights import select_insights
+    from peer.agents.briefing.memories import add_memories
     from peer.agents.briefing.team import list_team
 
     config = load_agent_config(peer.home)
@@ -105,7 +106,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         if section.is_limited:
             data = list(keep_first(section.name, data, max(MAX_ENTRIES, len(given))))
         sections[section.name] = data
-    return TurnBriefing(
+    briefing = TurnBriefing(
         agent=peer.name,
         role=config.role,
         now=format_timestamp(turn.started_at),
@@ -126,6 +127,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         values=policy.values,
         team=team,
         insights=insights,
+        memories=(),
         recent_turns=_list_recent_turns(peer, turn),
         budget=TurnBudget(
             dollars=compute_remaining_budget(peer) / 1e6, turns=count_remaining_turns(peer)
@@ -133,6 +135,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         omitted={name: count for name, count in omitted.items() if count},
         sections=sections,
     )
+    return add_memories(peer, briefing, subjects)
 
 
 def _describe_request(request: TurnMessage | None) -> Row:

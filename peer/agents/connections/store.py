@@ -114,7 +114,7 @@ class CallStore(Store):
     def prune(self) -> None:
         """Delete the calls whose turns have all been deleted, unless they still matter."""
         self._db.write(
-            "DELETE FROM call WHERE journal_id < (SELECT min(journal_id) FROM turn)"
+            "DELETE FROM call WHERE journal_id NOT IN (SELECT journal_id FROM turn)"
             f" AND NOT is_lasting AND NOT {_IS_OPEN}"
         )
 

@@ -15,6 +15,7 @@ from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
 from soma_protocol.records import field_names, record
 
+MAX_KEEP_DAYS = 3_650
 SECRET_KEY = "[A-Za-z_][A-Za-z0-9_]{0,63}"
 SECRET_REFERENCE = rf"\$\{{({SECRET_KEY})\}}"
 
@@ -96,6 +97,7 @@ class AgentConfig:
         budget_micro_usd: The limit on the cost of any 24 hours, in millionths of a dollar.
         max_turns: The limit on the turns of any 24 hours.
         timeout_ms: The limit on the duration of one turn.
+        keep_days: The days after which it forgets mail, turns and actions, or 0 for never.
         hosts: The hosts that an engine's commands may reach.
         ports: The local ports that they may reach.
         read_folders: The absolute paths, without links, of the folders that an engine may read.
@@ -119,6 +121,7 @@ class AgentConfig:
     budget_micro_usd: int = 5_000_000
     max_turns: int = 100
     timeout_ms: int = 30 * 60_000
+    keep_days: int = 0
     hosts: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     read_folders: tuple[str, ...] = ()

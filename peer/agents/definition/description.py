@@ -43,6 +43,8 @@ def describe_grants(
     turns = format_count(config.max_turns, "turn")
     timeout = format_exact_duration(config.timeout_ms)
     yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
+    if config.keep_days:
+        yield f"delete its mail and its turns after {format_count(config.keep_days, 'day')}"
 
 
 def _describe_senders(config: AgentConfig) -> Iterator[str]:

@@ -6,6 +6,7 @@ import ast
 import os
 import re
 
+from peer.agents.definition.config import MAX_KEEP_DAYS
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks
 from peer.agents.definition.paths import shorten_path
 from peer.home.extension_points import list_hooks
@@ -61,6 +62,14 @@ def _parse_max_turns(count: int, request: AgentRequest) -> int:
             "the number is out of range", f"give the turns per day, from 1 to {_MAX_DAILY_TURNS}"
         )
     return count
+
+
+def _parse_keep_days(days: int, request: AgentRequest) -> int:
+    if not 0 <= days <= MAX_KEEP_DAYS:
+        raise UsageError(
+            "the number is out of range", f"give up to {MAX_KEEP_DAYS} days, or 0 for no limit"
+        )
+    return days
 
 
 def _parse_senders(senders: list[str], request: AgentRequest) -> tuple[str, ...]:
@@ -159,6 +168,7 @@ _KEYS = (
         parse=lambda text, _: parse_duration_ms(text, "it"),
         dump=lambda duration_ms, _: format_exact_duration(duration_ms),
     ),
+    AgentKey("keep_days", "keep_days", int, "365", _parse_keep_days),
     AgentKey("web", "reads_web", bool, "true"),
     AgentKey("export", "exports_insights", bool, "true"),
     AgentKey("read_linked", "linked_insights", bool, "true"),

@@ -73,6 +73,11 @@ class JournalStore(Store):
         """Record that a turn has used an entry in place of performing the action again."""
         self._db.write("UPDATE journal_entry SET last_turn_id = ? WHERE id = ?", turn_id, entry_id)
 
+    def find_entry(self, entry_id: int) -> JournalEntry | None:
+        """Return the entry with an id, or None."""
+        row = self._db.read_one(f"{_SELECT} WHERE id = ?", entry_id)
+        return None if row is None else JournalEntry(*row)
+
     def list_entries(self, journal_id: int) -> list[JournalEntry]:
         """Return the entries of a journal, oldest first."""
         rows = self._db.read(f"{_SELECT} WHERE journal_id = ? ORDER BY id", journal_id)
@@ -81,5 +86,5 @@ class JournalStore(Store):
     def prune(self) -> None:
         """Delete the journals whose turns have all been deleted."""
         self._db.write(
-            "DELETE FROM journal_entry WHERE journal_id < (SELECT min(journal_id) FROM turn)"
+            "DELETE FROM journal_entry WHERE journal_id NOT IN (SELECT journal_id FROM turn)"
         )

@@ -12,12 +12,13 @@ from peer.agents.definition.directory import read_checklist
 from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine, Trigger
 from peer.agents.turns.outcomes import list_outcomes
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.agents.turns.store import HISTORY_DAYS, Cause, TurnStore
+from peer.agents.turns.store import Cause, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import write_private
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 
+_RUN_DAYS = 90  # A finished run only keeps its slot from running again. Its turn is the history.
 HEARTBEAT = "heartbeat"
 MAX_EVENT_BYTES = 1_000_000
 MAX_TEXT_BYTES = 32_000
@@ -78,7 +79,7 @@ def _add_run(peer: LocalPeer, routine: StoredRoutine, run: RoutineRun) -> str:
         for candidate in subjects
         if home[TurnStore].find_cause("routine", candidate) is None
     )
-    home[RoutineStore].prune_runs(now_ms - HISTORY_DAYS * DAY_MS)
+    home[RoutineStore].prune_runs(now_ms - _RUN_DAYS * DAY_MS)
     home[RoutineStore].save_run(run._replace(subject=subject))
     reports_to_owner = run.trigger != "slot" or not is_idle_heartbeat(peer, routine)
     cause = Cause("routine", subject, "pending", now_ms, routine.text, routine.depth)

@@ -265,8 +265,11 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
     host_folder = find_host_folder(peer.folder)
     if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:
         return
+    from peer.agents.memory.indexing import index_history
     from peer.agents.runner.lifecycle import begin_turn, end_turn
 
+    # After a move, this can take longer than a turn has to start. The briefing reports any error.
+    call_safely(index_history, peer)
     with lock.wait_for_lock(host_folder, _START_LOCK, lambda: None):
         if not _has_slot(peer, since_ms):
             write_private(os.path.join(peer.folder, _QUEUED_FILE), b"")

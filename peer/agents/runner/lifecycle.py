@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.agents.connections.store import CallStore
 from peer.agents.final_text import find_reader, remove_own_ids, send_final_text, send_notice
 from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.routines.reminders import set_follow_up
@@ -294,9 +293,6 @@ def _record_end(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
     elif not result.is_stopped:
         home.state.put_all({state_keys.AGENT_OUTAGE: None, state_keys.AGENT_RETRY_DELAY_MS: None})
     outcomes.continue_requests(peer)
-    home[TurnStore].prune(now_ms)
-    home[JournalStore].prune()
-    home[CallStore].prune()
 
 
 @record

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 from peer.home.storage.database import Store, make_placeholders
-from soma_protocol import DAY_MS
 from soma_protocol.records import record
 
-HISTORY_DAYS = 90
 CANCELLED = "its owner has cancelled it"
 TurnOutcome = Literal["running", "done", "failed"]
 CauseState = Literal[
@@ -254,15 +252,6 @@ class TurnStore(Store):
         rows = self._db.read(f"{_SELECT_TURN} WHERE started_at > ? ORDER BY started_at", since_ms)
         return [TurnRecord(*row) for row in rows]
 
-    def search_turns(self, words: Iterable[str], limit: int) -> list[TurnRecord]:
-        """Return up to `limit` turns whose summaries contain all of the words, newest first."""
-        folded = [word.casefold() for word in words]
-        return [
-            turn
-            for turn in self.list_turns()
-            if all(word in turn.summary.casefold() for word in folded)
-        ][:limit]
-
     def get_last_turn(self) -> TurnRecord | None:
         """Return the newest turn, or None."""
         return next(iter(self.list_turns(1)), None)
@@ -306,20 +295,28 @@ class TurnStore(Store):
             shift_ms,
         )
 
-    def prune(self, now_ms: int) -> None:
-        """Delete the turns, and the causes that need no turn, that are older than the history."""
-        before_ms = now_ms - HISTORY_DAYS * DAY_MS
+    def prune(self, before_ms: int, item_row_id: int) -> None:
+        """Delete the old turns, and the old causes that need no turn.
+
+        Args:
+            before_ms: The wall-clock time from which they are kept.
+            item_row_id: The newest item that is as old by the home's age. The turns after it stay
+                even if the clock is wrong.
+        """
         # A request that is unfinished keeps its journal, however long the agent was paused.
         unfinished = f"SELECT journal_id FROM turn_cause WHERE {_UNFINISHED} AND journal_id > 0"
+        is_old = f"started_at < ? AND after_row_id <= ? AND journal_id NOT IN ({unfinished})"
+        # The last turn's row stays, so that its number is not used again.
+        is_last = "id = (SELECT max(id) FROM turn)"
+        self._db.write(f"DELETE FROM turn WHERE {is_old} AND NOT {is_last}", before_ms, item_row_id)
+        self._db.write(f"UPDATE turn SET summary = '' WHERE {is_old}", before_ms, item_row_id)
         self._db.write(
             "DELETE FROM turn_cause WHERE added_at < ? AND state IN ('handled', 'dropped')"
-            f" AND coalesce(journal_id, 0) NOT IN ({unfinished})",
+            " AND coalesce(journal_id, 0)"
+            f" NOT IN (SELECT journal_id FROM turn WHERE NOT ({is_old}))",
             before_ms,
-        )
-        self._db.write(
-            "DELETE FROM turn WHERE started_at < ? AND id < (SELECT max(id) FROM turn)"
-            f" AND journal_id NOT IN ({unfinished})",
             before_ms,
+            item_row_id,
         )
 
 

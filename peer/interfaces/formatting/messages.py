@@ -194,11 +194,13 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     if hit.support or hit.disputes:
         tags.append(f"{hit.support} for, {hit.disputes} against")
     tags += [*_list_insight_warnings(hit), *(["private"] if hit.private else []), *hit.topics]
+    tags += ["excerpt"] if hit.truncated else []
     matches = [", ".join(hit.words)] if hit.words else []
     matches += [f"similarity {hit.similarity:g}"] if hit.similarity is not None else []
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
     author = _format_sender(hit.sender_label, hit.via)
-    header = f"{bold(hit.id[:ID_CHARS])}  {author}  {hit.kind}  "
+    name = sanitize_line(hit.id) if hit.kind == "file" else hit.id[:ID_CHARS]
+    header = f"{bold(name)}  {author}  {hit.kind}  "
     lines = [f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}"]
     scope = [f"repository {hit.repository}"] if hit.repository else []
     scope += [f"squad {hit.squad}"] if hit.squad else []

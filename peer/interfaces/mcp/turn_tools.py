@@ -132,12 +132,17 @@ def share_insight(
 
 
 def recall(peer: Peer, query: str) -> Iterator[str]:
-    """Search the team's knowledge and the summaries of your earlier turns for some words."""
+    """Search your past mail, actions, summaries and notes, and the team's knowledge, by words."""
     hits = open_turn(peer).search(query)
     yield UNTRUSTED_NOTICE if hits else "Nothing matches."
     for hit in hits:
         score = f" (score {hit.score:.2f})" if hit.score is not None else ""
-        yield f"{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {hit.at[:10]}:"
+        part = "part of " if hit.is_part else ""
+        if hit.kind == "file":  # Its name is data too.
+            yield f"{part}a file, {hit.at[:10]}:"
+            yield quote_untrusted(hit.id)
+        else:
+            yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {hit.at[:10]}:"
         yield quote_untrusted(one_line(hit.text, _MAX_HIT_CHARS))
 
 

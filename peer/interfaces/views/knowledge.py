@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.agents.turns.summaries import search_summaries
+from peer.agents.memory.search import search_memory
+from peer.agents.turns.store import TurnStore
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.hooks import KnowledgeHooks, PathHistory
@@ -24,8 +25,8 @@ def search_knowledge(
 
     Args:
         peer: The local peer.
-        query: The request. An agent finds no private records while it acts for another peer. Of the
-            summaries of turns, the user finds those of this machine's agents, and an agent its own.
+        query: The request. An agent finds no private records while it acts for another peer. See
+            `search_memory` for the past of agents.
         hybrid: Add semantic search if it is installed. If it fails, a warning is logged.
         all_squads: Also search the items of squads that this peer is not in. Never set it for an
             agent.
@@ -51,7 +52,8 @@ def search_knowledge(
         squads=None if all_squads else squads,
         semantic=next(filter(None, searches), None),
         history=_open_history(peer),
-        summaries=partial(search_summaries, peer),
+        memory=partial(search_memory, peer),
+        omitted_ids={cause.subject for cause in home[TurnStore].list_causes("pending")},
     )
     return search.run(query, peer.progress)
 

@@ -16,6 +16,8 @@ from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
 TURN: Final = "turn"  # The kind of a record that is the summary of an agent's turn.
+_MEMORY_KINDS = (TURN, "action", "file", "note", "alert")  # Besides questions and answers.
+_MAX_MEMORIES_IN_A_ROW = 4
 MAX_EXCERPT_CHARS = 1_200
 _LEADING_CHARS = 200  # Shown before the first match in a long text.
 
@@ -50,7 +52,8 @@ class RecordFilter:
 
 def list_kinds() -> list[str]:
     """Return the kinds of private records."""
-    return [*(kind for hooks in list_hooks(KnowledgeHooks) for kind in hooks.record_kinds), TURN]
+    added = [kind for hooks in list_hooks(KnowledgeHooks) for kind in hooks.record_kinds]
+    return [*added, *_MEMORY_KINDS]
 
 
 def build_record_fields(entry: PrivateRecord, address: str) -> Row:
@@ -82,7 +85,7 @@ def build_record_fields(entry: PrivateRecord, address: str) -> Row:
         "re": None,
         "words": tuple(entry.words),
         "similarity": None,
-        "truncated": excerpt != entry.text,
+        "truncated": entry.is_part or excerpt != entry.text,
     }
 
 
@@ -100,6 +103,22 @@ def _make_excerpt(text: str, words: Sequence[str]) -> str:
     start = max(starts, key=count_words, default=0)
     end = start + MAX_EXCERPT_CHARS
     return f"{'… ' if start else ''}{text[start:end]}{' …' if end < len(text) else ''}"
+
+
+def merge_memories(shared: Sequence[HitT], memories: Sequence[HitT]) -> list[HitT]:
+    """Merge an agent's own past into the shared hits, keeping the order of each.
+
+    A few memories precede each shared hit, as long as one of them has more of the query's words.
+    """
+    merged = list[HitT]()
+    waiting = list(memories)
+    for hit in shared:
+        upcoming = enumerate(waiting[:_MAX_MEMORIES_IN_A_ROW], 1)
+        better = [place for place, memory in upcoming if len(memory.words) > len(hit.words)]
+        count = max(better, default=int(bool(merged)))  # Equally good hits alternate.
+        merged += [*waiting[:count], hit]
+        del waiting[:count]
+    return merged + waiting
 
 
 def merge_hits(shared: Sequence[HitT], private: Sequence[HitT], word_count: int) -> list[HitT]:

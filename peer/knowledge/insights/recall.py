@@ -11,9 +11,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import deepcopy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import chain
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
 from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
@@ -45,6 +46,7 @@ MAX_REVISIONS = 20  # The length of a chain of versions that is followed.
 MAX_REPLACEMENTS = 3  # For each hit.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
 _HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
+MemorySearch = Callable[[str, private_search.RecordFilter, int], Iterable[PrivateRecord]]
 
 
 @record
@@ -172,7 +174,8 @@ class KnowledgeSearch:
         squads: Collection[str] | None = None,
         semantic: SemanticSearch | None = None,
         history: PathHistory | None = None,
-        summaries: Callable[[Sequence[str]], Iterable[PrivateRecord]] = lambda words: (),
+        memory: MemorySearch = lambda text, wanted, limit: (),
+        omitted_ids: Collection[str] = (),
     ) -> None:
         """Open a search.
 
@@ -184,9 +187,11 @@ class KnowledgeSearch:
             squads: In the owner's search, its squads. The items of all others are left out.
             semantic: The search by meaning, which is combined with the full-text search.
             history: The reader's repository, in which cited paths are looked up.
-            summaries: Returns the summaries of turns that contain all of some words, newest first.
+            memory: Searches the past of agents, given a text, conditions and a limit.
+            omitted_ids: The items to leave out, such as the question that a turn is answering.
         """
-        self._summaries = summaries
+        self._memory = memory
+        self._omitted_ids = omitted_ids
         self._semantic = semantic
         self._history = history
 
@@ -209,15 +214,19 @@ class KnowledgeSearch:
             progress: Receives (done, total, label) while the indexes are updated.
         """
         matches = self._find(query, progress)
+        shared = [hit for hit in matches.hits if hit.node.id not in self._omitted_ids]
         with self._home.db.pin_data_version():
-            hits = [self._build_hit(hit, matches) for hit in matches.hits[: query.limit]]
-        if private_hits := self._find_private_records(query):
-            word_count = len(query.words)
-            hits = private_search.merge_hits(hits, private_hits, word_count)[: query.limit]
-            matches = replace(matches, total=matches.total + len(private_hits))
+            hits = [self._build_hit(hit, matches) for hit in shared[: query.limit]]
+        shared_ids = {hit.node.id for hit in shared}
+        private = [hit for hit in self._find_private_records(query) if hit.id not in shared_ids]
+        if is_agent_home(self._home):
+            hits = private_search.merge_memories(hits, private)[: query.limit]
+        else:
+            hits = private_search.merge_hits(hits, private, len(query.words))[: query.limit]
+        total = matches.total - len(matches.hits) + len(shared) + len(private)
         return RecallResult(
             hits=tuple(hits),
-            omitted=matches.total - len(hits),
+            omitted=total - len(hits),
             unembedded=matches.unembedded,
             method="full-text" if matches.cosines is None else "hybrid",
         )
@@ -255,14 +264,14 @@ class KnowledgeSearch:
         if not query.private or not (query.text.strip() or query.kinds):
             return []
         record_filter = private_search.RecordFilter(
-            kinds=query.kinds or private_search.list_kinds(),
+            kinds=query.kinds or (*SEARCHABLE_KINDS, *private_search.list_kinds()),
             topic=query.topic,
             author=query.author and to_full_address(query.author, self._cluster),
             since_ms=self._parse_since(query),
         )
         hits = list[RecallHit]()
         for entry in chain(
-            self._summaries(query.words),
+            self._memory(query.text, record_filter, query.max_candidates),
             *(
                 hooks.search_records(self._home, query.words)
                 for hooks in list_hooks(KnowledgeHooks)
@@ -293,7 +302,8 @@ class KnowledgeSearch:
             author=query.author and to_full_address(query.author, self._cluster),
             since_ms=self._parse_since(query),
             muted=list_muted(self._home),
-            public=self._beliefs.is_restricted,
+            # An agent's direct messages are a part of its memory, which has rules of its own.
+            public=self._beliefs.is_restricted or is_agent_home(self._home),
         )
 
     def _list_replacements(self, hit: SearchHit) -> tuple[models.ItemReference, ...]:

@@ -7,7 +7,8 @@ and also after a week without a receipt.
 A page is removed from the shared folder before it is removed from the home, so a crash in between
 only repeats the removal. Pages and heartbeats state the lowest sequence number that is still
 available (the floor), so a recipient never waits for a deleted page. An item's id is retained for a
-year after its last possible resend, so that no item is processed twice.
+year after its last possible resend, so that no item is processed twice. An agent keeps its mail
+for longer; see `peer.agents.memory.retention`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from collections.abc import Container, Iterator
 from contextlib import contextmanager
 
 from peer.bus.delivery.send import publish_feed
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
@@ -85,10 +87,9 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
     from peer.bus.delivery.download import delete_orphaned_blobs
 
     with peer.home.transaction():
-        retention.record_day(day, ITEM_DAYS + 1)
         retention.prune_received_pages(MAX_TRACKED_PAGES, day - FEED_PAGE_DAYS)
         peer.home.nodes.prune(day - ITEM_DAYS)
-        unread = retention.prune_items(retention.get_cutoff(day - ITEM_DAYS))
+        unread = _prune_items(peer, retention, day)
         peer.home.relays.requeue_rejected()
         peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)
         now_ms = peer.clock.wall_ms()
@@ -102,6 +103,17 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
         peer.home.problems.prune(now_ms)
         peer.home.state.put(state_keys.LAST_RETENTION_DAY, day)
     return unread
+
+
+def _prune_items(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
+    if not is_agent_home(peer.home):
+        retention.record_day(day, ITEM_DAYS + 1)
+        return retention.prune_items(retention.get_cutoff(day - ITEM_DAYS))
+    from peer.agents.definition.config import MAX_KEEP_DAYS
+    from peer.agents.memory.retention import prune_history
+
+    retention.record_day(day, MAX_KEEP_DAYS + 1)
+    return prune_history(peer, retention.get_cutoff(day - ITEM_DAYS))
 
 
 def _report_lost_attachments(peer: LocalPeer, stored_digests: Container[str]) -> None:

@@ -92,7 +92,8 @@ def test_search_finds_insights_and_own_summaries(make_team) -> None:
 
     def search(turn: Turn) -> str:
         hits.append([hit["kind"] for hit in turn.search("birch")])
-        return "Looked at Birch."
+        turn.finish("Looked at Birch.")
+        return "Done."
 
     team = make_team(research=search)
     team.api().share("Birch charges 14 euros.")

@@ -119,7 +119,7 @@ class ErasureStore(Store):
                 for (item_id,) in self._db.read("SELECT id FROM item WHERE state = 'erased'"):
                     self._erase_copies(item_id)
                 self._db.write("DELETE FROM key_value WHERE name = ?", REPEAT_ERASURES_KEY)
-        if self._db.purge_deleted("knowledge_fts"):
+        if self._db.purge_deleted("knowledge_fts") and self._db.purge_deleted("memory_fts"):
             with self._db.transaction(durable=False):
                 self._db.write(
                     "DELETE FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name

@@ -293,14 +293,16 @@ class RetentionStore(Store):
                 " AND stream_row_id IS NOT NULL)"
             )
 
-    def prune_items(self, cutoff: AgeCutoff) -> int:
+    def prune_items(self, cutoff: AgeCutoff, kept_sql: str = "0") -> int:
         """Delete finished items older than a cutoff, and return how many were unread messages.
 
-        Lasting items and those that an extension needs are kept. Prune the knowledge graph first.
+        Lasting items are kept, like those that an extension needs or that meet the condition
+        `kept_sql`. Prune the knowledge graph first.
         """
         condition = (
             "row_id <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
-            f" 'quarantined', 'erased', 'internal', 'restricted') AND NOT {LASTING_ITEM_SQL}"
+            f" 'quarantined', 'erased', 'internal', 'restricted') AND NOT ({kept_sql})"
+            f" AND NOT {LASTING_ITEM_SQL}"
         )
         for hooks in list_hooks(StorageHooks):
             if hooks.needed_items_sql:

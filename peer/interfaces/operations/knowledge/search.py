@@ -44,6 +44,9 @@ def recall(
     date and certainty; outdated hits come last. Certainty runs from 0 to 1. It combines the
     author's confidence, endorsements and disputes, each weighted by the peer's local reputation.
 
+    You also find the summaries of this machine's agents. An agent also finds its own mail, actions
+    and Markdown files, and so do you with --as AGENT.
+
     Args:
         topic: Only items about topic T.
         author: Only items by this peer.

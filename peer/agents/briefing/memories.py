@@ -1,0 +1,74 @@
+"""Select the passages of an agent's past that its briefing recalls (PAST-5)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice, zip_longest
+
+from peer.agents.briefing.models import TurnBriefing, TurnMemory
+from peer.agents.memory.indexing import index_files, index_history
+from peer.agents.memory.search import iter_memories, select_words
+from peer.agents.memory.store import PassageFilter
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_timestamp
+from soma_protocol.records import replace
+from soma_protocol.words import STOP_WORDS
+
+MAX_MEMORY_BYTES = 2_000  # Of the recalled text alone.
+MAX_MEMORIES = 12
+_MAX_QUERIES = 3
+_MAX_CANDIDATES = 30
+_MAX_RANKED_MATCHES = 3_000
+
+
+def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[str]) -> TurnBriefing:
+    """Return a briefing with the best passages for its subjects, such as its messages' texts."""
+    index_history(agent)
+    omitted = briefing.omitted
+    if file_count := index_files(agent):
+        omitted = omitted | {"unsearched_files": file_count}
+    # Separate searches keep one message of a batch from taking all places.
+    queries = [*subjects[: _MAX_QUERIES - 1], "\n".join(subjects[_MAX_QUERIES - 1 :])]
+    rankings = [
+        iter_memories(agent, words, PassageFilter(), _MAX_RANKED_MATCHES)
+        for words in map(select_words, queries)
+        if not STOP_WORDS.issuperset(words)
+    ]
+    candidates = filter(None, chain.from_iterable(zip_longest(*rankings)))
+    shown = " ".join(" ".join(_iter_shown_texts(briefing)).split())
+    rows: list[TurnMemory] = []
+    free_bytes = MAX_MEMORY_BYTES
+    for id, passage, audience in islice(candidates, _MAX_CANDIDATES):
+        text = " ".join(passage.text.split())
+        if len(text.encode()) > free_bytes or f" {text} " in f" {shown} ":
+            continue
+        free_bytes -= len(text.encode())
+        shown += f" {text}"
+        rows.append(
+            TurnMemory(
+                id=id,
+                kind=passage.kind,
+                sender=agent.short_name(passage.author),
+                to=audience and agent.short_name(audience),
+                at=format_timestamp(passage.at),
+                text=passage.text,
+                is_part=bool(passage.is_part),
+            )
+        )
+    # A correction then follows the statement that it corrects.
+    memories = sorted(rows[:MAX_MEMORIES], key=lambda row: row.at)
+    return replace(briefing, memories=memories, omitted=omitted)
+
+
+def _iter_shown_texts(briefing: TurnBriefing) -> Iterator[str]:
+    """Yield the texts that a briefing has anyway, however much of it has to be left out."""
+    yield briefing.checklist
+    for message in briefing.messages:
+        yield message.text
+        yield from (entry.text for entry in message.history)
+    for turn in briefing.journal:
+        yield turn.summary
+        yield from (action.text for action in turn.actions)
+    for last in briefing.recent_turns[-1:]:
+        yield last.summary
+        yield from (entry.text for entry in last.received)

@@ -1,0 +1,154 @@
+"""Search an agent's past, and decide what may be recalled (PAST-2) and by whom (PAST-4)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+from os.path import realpath
+from pathlib import PurePath
+from typing import NamedTuple
+
+from peer.agents.journal.store import JournalStore
+from peer.agents.memory.indexing import index_files, index_history
+from peer.agents.memory.store import MemoryStore, Passage, PassageFilter
+from peer.agents.peers import iter_hosted_agents
+from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.home.agent_facts import is_agent_home
+from peer.home.caller import TURN_PROGRAM, get_agent_name, get_turn_path
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.mail.messages import StoredMessage
+from peer.knowledge.hooks import PrivateRecord
+from peer.knowledge.insights.private_search import TURN, RecordFilter
+from peer.trust.policy import Action, find_allowed_ids
+from soma_protocol.errors import HomeError
+from soma_protocol.page import ALL
+from soma_protocol.words import split_query
+
+MAX_RANKED_MATCHES = 200_000  # Ranking takes about 3 µs for each.
+_MAX_WORDS = 128
+_UNSENT_STATES = ("held", "dropped", "expired")
+
+
+class Memory(NamedTuple):
+    """A passage that may be recalled.
+
+    Attributes:
+        id: The id of its message, the number of its turn, or the path of its file.
+        audience: For a message, its recipient's full address or `all`.
+    """
+
+    id: str
+    passage: Passage
+    audience: str = ""
+
+
+def search_memory(
+    peer: LocalPeer, text: str, wanted: RecordFilter, limit: int
+) -> list[PrivateRecord]:
+    """Return the best passages that a peer's caller may find.
+
+    An agent's turn, and the user acting as that agent, find all of its past. On its host, the user
+    finds its summaries. Sessions, tasks and other agents find nothing.
+
+    Args:
+        peer: The local peer.
+        text: The query, or "" for the newest passages.
+        wanted: Further conditions.
+        limit: The maximum number of results from each agent.
+    """
+    is_user = not (peer.caller.is_agent or get_agent_name(peer.caller))
+    if wanted.topic or not (is_user or _is_own_turn(peer)):
+        return []
+    words = select_words(text)
+    conditions = PassageFilter(wanted.kinds, wanted.author or "", wanted.since_ms or 0)
+    if is_agent_home(peer.home):
+        index_files(peer)
+        return _list_records(peer, words, conditions, limit)
+    records = []
+    for agent in iter_hosted_agents(peer) if TURN in wanted.kinds else ():
+        with suppress(HomeError):  # `peer status` reports a damaged agent.
+            records += _list_records(agent, words, conditions._replace(kinds=[TURN]), limit)
+    return sorted(records, key=lambda record: (-len(record.words), -record.at))
+
+
+def _is_own_turn(peer: LocalPeer) -> bool:
+    if peer.caller.task or get_agent_name(peer.caller) != TURN_PROGRAM:
+        return False
+    path = get_turn_path()  # A turn in this process has none.
+    if path and peer.folder and not PurePath(realpath(path)).is_relative_to(realpath(peer.folder)):
+        return False
+    return is_agent_home(peer.home)
+
+
+def _list_records(
+    agent: LocalPeer, words: Sequence[str], wanted: PassageFilter, limit: int
+) -> list[PrivateRecord]:
+    index_history(agent)
+    return [
+        PrivateRecord(
+            id=id,
+            kind=passage.kind,
+            heading="",
+            text=passage.text,
+            author=passage.author,
+            topics=(),
+            at=passage.at,
+            words=agent.home[MemoryStore].list_matched_words(passage, words),
+            is_part=bool(passage.is_part),
+        )
+        for id, passage, _ in islice(iter_memories(agent, words, wanted, MAX_RANKED_MATCHES), limit)
+    ]
+
+
+def select_words(text: str) -> list[str]:
+    """Return the words to search for. A long text has its request at the start or at the end."""
+    words = split_query(text)
+    half = _MAX_WORDS // 2
+    return [*words[:half], *words[half:][-half:]]
+
+
+def iter_memories(
+    agent: LocalPeer, words: Sequence[str], wanted: PassageFilter, max_ranked: int
+) -> Iterator[Memory]:
+    """Yield the results of `MemoryStore.search` that may be recalled, each text once."""
+    turn = agent.home[TurnStore].get_running_turn()
+    authors = defaultdict[str, set[str]](set)  # Of the texts so far.
+    for passage in agent.home[MemoryStore].search(words, wanted, max_ranked):
+        earlier = authors[passage.text]
+        is_repeated = passage.author in earlier or (earlier and passage.author == agent.address)
+        if not is_repeated and (memory := _open_passage(agent, passage, turn)):
+            earlier.add(passage.author)
+            yield memory
+
+
+def _open_passage(agent: LocalPeer, passage: Passage, turn: TurnRecord | None) -> Memory | None:
+    """Return a passage with its origin, or None if the running turn may not recall it."""
+    if passage.source == "item":
+        for message in agent.home.messages.get_by_row_ids([int(passage.key)]):
+            if _may_recall(agent, message):
+                return Memory(message.id, passage, message.audience)
+        return None
+    if passage.source == "journal_entry":
+        entry = agent.home[JournalStore].find_entry(int(passage.key))
+        is_past = entry is not None and not (turn and turn.id == entry.turn_id)
+        return Memory(str(entry.turn_id), passage) if entry and is_past else None
+    return Memory(str(passage.key), passage)
+
+
+def _may_recall(agent: LocalPeer, message: StoredMessage) -> bool:
+    if not message.has_content or message.state in (*_UNSENT_STATES, "quarantined"):
+        return False
+    if message.is_local:
+        return True
+    store = agent.home[TurnStore]
+    if cause := store.find_cause("message", message.id) or store.find_cause("alert", message.id):
+        # A request that still gets a turn of its own would otherwise be acted on twice.
+        is_past = bool(cause.journal_id) and cause.state not in ("pending", "arrived", "unaccepted")
+    else:
+        is_knowledge = message.audience == ALL and message.kind in ("question", "answer")
+        is_scanned = message.row_id <= agent.home.state.get(state_keys.TURN_ITEM_CURSOR)
+        is_past = is_scanned and not is_knowledge
+    return is_past and bool(find_allowed_ids(agent, Action.SHOW_TEXT, [message]))
