@@ -27,10 +27,9 @@ _NEWEST_MATCHES = "SELECT rowid FROM memory_fts WHERE memory_fts MATCH ? ORDER B
 _TABLES = (
     "CREATE TABLE memory_passage (id INTEGER PRIMARY KEY, source TEXT NOT NULL, key NOT NULL,"
     " kind TEXT NOT NULL, author TEXT NOT NULL, at INTEGER NOT NULL, is_part INTEGER NOT NULL,"
-    " weight REAL NOT NULL)",
-    "CREATE INDEX memory_passage_source ON memory_passage (source, key)",
-    "CREATE TABLE memory_queue (source TEXT NOT NULL, key NOT NULL, author TEXT NOT NULL)",
-    "CREATE INDEX memory_queue_author ON memory_queue (author)",
+    " weight REAL NOT NULL, UNIQUE (source, key, id))",
+    "CREATE TABLE memory_queue (position INTEGER PRIMARY KEY, source TEXT NOT NULL, key NOT NULL,"
+    " author TEXT NOT NULL, UNIQUE (author, position))",
     "CREATE TABLE memory_file (path TEXT PRIMARY KEY, signature INTEGER NOT NULL) WITHOUT ROWID",
     "CREATE TRIGGER memory_passage_deleted AFTER DELETE ON memory_passage"
     " BEGIN DELETE FROM memory_fts WHERE rowid = OLD.id; END",
@@ -99,12 +98,12 @@ class MemoryStore(Store):
 
     def list_queued(self, authors: Sequence[str], limit: int) -> list[tuple[int, Source, int]]:
         """Return the position, source and key of queued rows. Other authors' mail stays queued."""
-        sql = f"SELECT rowid, source, key FROM memory_queue WHERE author IN {_LISTED} LIMIT ?"
+        sql = f"SELECT position, source, key FROM memory_queue WHERE author IN {_LISTED} LIMIT ?"
         return self._db.read(sql, json.dumps(["", *authors]), limit)
 
     def dequeue(self, positions: Sequence[int]) -> None:
         """Remove rows from the queue, and any passages that they have had before."""
-        queued = f"FROM memory_queue WHERE rowid IN {_LISTED}"
+        queued = f"FROM memory_queue WHERE position IN {_LISTED}"
         self._db.write(
             "DELETE FROM memory_passage WHERE id IN (SELECT id FROM"
             f" (SELECT source, key {queued}) CROSS JOIN memory_passage USING (source, key))",
@@ -220,12 +219,12 @@ def _iter_schema() -> Iterator[str]:
     )
     yield from _TABLES
     for table, (columns, author, condition) in _SOURCES.items():
-        insert = f"INSERT INTO memory_queue SELECT '{table}', NEW.rowid, {author}"
-        enqueue = f"{insert} WHERE {condition};"
+        new_row = f"memory_queue SELECT NULL, '{table}', NEW.rowid, {author}"
         # Without the +, the comparison would be numeric, which the index of `key` cannot serve.
-        delete = f"DELETE FROM memory_passage WHERE source = '{table}' AND key = +OLD.rowid;"
+        old_rows = f"memory_passage WHERE source = '{table}' AND key = +OLD.rowid"
+        enqueue, delete = f"INSERT INTO {new_row} WHERE {condition};", f"DELETE FROM {old_rows};"
         trigger = f"CREATE TRIGGER memory_{table}"
         yield f"{trigger}_added AFTER INSERT ON {table} BEGIN {enqueue} END"
         yield f"{trigger}_changed AFTER UPDATE OF {columns} ON {table} BEGIN {delete} {enqueue} END"
         yield f"{trigger}_deleted AFTER DELETE ON {table} BEGIN {delete} END"
-        yield f"{insert} FROM {table} AS NEW WHERE {condition}"
+        yield f"INSERT INTO {new_row} FROM {table} AS NEW WHERE {condition}"

@@ -177,9 +177,10 @@ class RoutineStore(Store):
     def get_last_run_ms(self, name: str) -> int:
         """Return the start of a routine's latest turn, or 0."""
         return self._db.read_int(
-            "SELECT max(started_at) FROM routine_run"
+            "SELECT started_at FROM routine_run"
             " JOIN turn_cause ON kind = 'routine' AND turn_cause.subject = routine_run.subject"
-            " JOIN turn ON turn.id = turn_id WHERE routine = ?",
+            " JOIN turn ON turn.id = turn_id WHERE routine = ?"
+            " ORDER BY routine_run.due_at DESC, started_at DESC LIMIT 1",
             name,
         )
 

@@ -183,9 +183,10 @@ class TurnStore(Store):
             )
         )
 
-    def list_history(self, kind: str) -> list[Cause]:
-        """Return the causes of a kind, in any state, oldest first."""
-        rows = self._db.read(f"{_SELECT_CAUSE} WHERE kind = ? ORDER BY row_id", kind)
+    def list_history(self, kind: str, prefix: str) -> list[Cause]:
+        """Return the causes of a kind whose subjects have a prefix, in any state, oldest first."""
+        sql = f"{_SELECT_CAUSE} WHERE kind = ? AND subject BETWEEN ? AND ? ORDER BY row_id"
+        rows = self._db.read(sql, kind, prefix, f"{prefix}\uffff")
         return [Cause(*row) for row in rows]
 
     def has_history(self, kind: str) -> bool:
@@ -194,7 +195,13 @@ class TurnStore(Store):
 
     def has_awaited(self, subjects: Sequence[str]) -> bool:
         """Return whether a turn has ever waited for the outcome of one of some items or tasks."""
-        sql = "SELECT 1 FROM turn_cause WHERE parent_turn IS NOT NULL AND subject IN (:batch)"
+        # The index begins with the kind, so the few kinds are listed with one lookup for each.
+        sql = (
+            "WITH RECURSIVE kinds (name) AS (SELECT min(kind) FROM turn_cause UNION ALL SELECT"
+            " (SELECT min(kind) FROM turn_cause WHERE kind > name) FROM kinds WHERE name NOTNULL)"
+            " SELECT 1 FROM turn_cause WHERE kind IN kinds AND parent_turn IS NOT NULL"
+            " AND subject IN (:batch)"
+        )
         return bool(self._db.read_batched(sql, subjects))
 
     def is_outstanding(self, subjects: Sequence[str], turn_id: int) -> bool:

@@ -73,7 +73,7 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
         assert {type(row).__name__ for row in rows} == {
             *("JournalAction", "JournalTurn", "Overlap", "QuotedMessage", "RecentTurn"),
             *("RoutineStatus", "SearchResult", "SentItem", "Teammate", "TopicRecord"),
-            *("TurnBudget", "TurnCause", "TurnInsight"),
+            *("TurnBudget", "TurnCause", "TurnInsight", "TurnMemory"),
         }
         request = source[-1].causes[0]
         assert request.message is not None

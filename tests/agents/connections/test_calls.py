@@ -517,3 +517,18 @@ def test_denying_a_resend_keeps_the_approval_for_good(open_shop: OpenShop) -> No
     shop.team.run(2)
     shop.decide(approve=False)
     assert list_lasting_approvals(shop.team["clerk"])
+
+
+@pytest.mark.costly
+def test_search_finds_the_latest_result_of_a_held_call(open_shop: OpenShop) -> None:
+    """PAST-1."""
+    shop = open_shop(refund)
+
+    def search() -> list[bool]:
+        shop.team.run(3)
+        hits = shop.team.api("clerk").recall("refund 1042", kinds=["action"]).hits
+        return ["receipt 1" in hit.text for hit in hits]
+
+    assert search() == [False]
+    shop.decide()
+    assert search() == [True]

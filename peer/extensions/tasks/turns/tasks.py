@@ -346,11 +346,13 @@ def _submit(
 
 def _list_refusals(agent: LocalPeer) -> list[Cause]:
     since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
-    return [
+    causes = [
         cause
-        for cause in agent.home[TurnStore].list_history("task")
-        if cause.subject.startswith((_REFUSED, _REPEATED)) and cause.added_at > since_ms
+        for prefix in (_REFUSED, _REPEATED)
+        for cause in agent.home[TurnStore].list_history("task", prefix)
+        if cause.added_at > since_ms
     ]
+    return sorted(causes, key=lambda cause: cause.added_at)
 
 
 def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaError) -> None:
