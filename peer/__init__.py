@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.status import AgentSummary as AgentSummary
     from peer.agents.turn import SearchResult as SearchResult
+    from peer.agents.workspace.store import ProposedChange as ProposedChange
     from peer.bus.mail.cancel import Cancelled as Cancelled
     from peer.bus.mail.erase import Erased as Erased
     from peer.bus.mail.message import Message as Message
@@ -99,6 +100,7 @@ _MODULES = {
         "TurnMessage",
     ),
     "peer.agents.routines.status": ("RoutineStatus",),
+    "peer.agents.workspace.store": ("ProposedChange",),
     "peer.bus.mail.cancel": ("Cancelled",),
     "peer.bus.mail.erase": ("Erased",),
     "peer.bus.mail.message": ("Message",),

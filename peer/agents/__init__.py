@@ -8,6 +8,7 @@
     connections The calls to HTTP APIs and MCP servers, with their secrets and approvals.
     routines    Standing work: schedules, conditions, watched folders and reminders.
     memory      The search in an agent's mail, journal, summaries and notes.
+    workspace   The instructions, skills and notes, and the changes that an agent proposes.
     briefing    The data that a turn is given, and its text.
     replication The copies of an agent on its owner's other machines.
     runner      Begin a turn, run it in a process, and end it.

@@ -27,6 +27,7 @@ from peer.agents.runner import launcher
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.workspace.omissions import list_omissions
 from peer.bus.delivery.spending import list_remote_usage
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
@@ -283,6 +284,7 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     omissions += summary.connection_problems
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
+    omissions += map(str, list_omissions(config))
     omissions += senders.list_omissions(agent)
     omissions += copy_status.list_copy_omissions(load_description(agent.home))
     return dump_agent_config(config) | {

@@ -33,6 +33,7 @@ from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.runner import lifecycle
 from peer.agents.runner.launcher import TURN_LOCK, locate_calling_turn
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
+from peer.agents.workspace.store import ProposedChange
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
@@ -327,6 +328,24 @@ class Turn(Generic[PeerT]):
             HumanNeededError: The owner has set it.
         """
         reminders.remove_own_routine(self._operations.local, name)
+
+    def propose(self, path: str, text: str, *, old: str = "") -> ProposedChange:
+        """Ask the owner to approve a change to the agent's instructions or skills.
+
+        The turn does not wait. Later turns find the outcome in `briefing.proposals`.
+
+        Args:
+            path: An instruction file such as `AGENTS.md`, or `skills/NAME/SKILL.md`.
+            text: The text to append, or the content of a new file.
+            old: A passage that the file has exactly once, which `text` replaces instead.
+
+        Raises:
+            UsageError: The change is too large or not allowed, or five are already waiting.
+            SecretError: The diff seems to contain a secret.
+        """
+        from peer.agents.workspace.proposals import propose_change
+
+        return propose_change(self._operations.local, path, text, old)
 
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Set the turn's summary, and optionally a reminder of it after a delay.

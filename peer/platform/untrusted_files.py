@@ -16,7 +16,15 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import IO
 
-from peer.platform.files import O_BINARY, O_DIRECTORY, O_NOFOLLOW, SAFE_OPEN_FLAGS, sync_file
+from peer.platform.files import (
+    O_BINARY,
+    O_DIRECTORY,
+    O_NOFOLLOW,
+    SAFE_OPEN_FLAGS,
+    replace_file,
+    sync_file,
+    sync_folder,
+)
 from soma_protocol.errors import UsageError
 
 _COPY_CHUNK_BYTES = 1 << 20
@@ -100,6 +108,39 @@ def write_untrusted_file(root: str, path: str, content: bytes, mode: int) -> Non
         ) from error
     with os.fdopen(descriptor, "wb") as file:
         file.write(content)
+
+
+def replace_untrusted_file(root: str, path: str, content: bytes) -> None:
+    """Create or replace a file below a directory durably, in one step, and keep its permissions.
+
+    No untrusted process may be running, because the last step goes by name. A kill can leave a
+    hidden file beside it, which the next attempt removes.
+
+    Args:
+        root: The absolute path of the agent's directory.
+        path: A path relative to `root`.
+        content: The file's content.
+
+    Raises:
+        UsageError: The path leaves `root` or has a link among its parents, or the write fails.
+    """
+    *parents, name = _split_below(root, path)
+    target = os.path.join(root, *parents, name)
+    draft = os.path.join(root, *parents, f".{name}.peer-new")
+    try:
+        is_new = not os.path.lexists(target)
+        write_untrusted_file(root, draft, content, 0o666 if is_new else 0o600)
+        with open(draft, "r+b") as file:
+            if not is_new:
+                os.chmod(draft, stat.S_IMODE(os.lstat(target).st_mode))
+            sync_file(file.fileno())
+        replace_file(draft, target)
+        for depth in range(len(parents) + 1):
+            sync_folder(os.path.join(root, *parents[:depth]))
+    except OSError as error:
+        with suppress(OSError):
+            os.unlink(draft)
+        raise UsageError(f"cannot write {path} ({error.strerror}); make it writable") from error
 
 
 def overwrite_untrusted_file(root: str, name: str, content: bytes, padding: bytes) -> None:

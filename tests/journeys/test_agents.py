@@ -51,6 +51,17 @@ def start_slow_turn(account: Account) -> tuple[psutil.Process, psutil.Process]:
     return psutil.Process(command), psutil.Process(runner)
 
 
+def test_command_proposes_an_instruction_that_its_next_turn_has(laptop: Account) -> None:
+    """PROPOSE-1."""
+    script = "grep kind AGENTS.md || { peer agent propose AGENTS.md '- Be kind.' && echo Asked.; }"
+    add_agent(laptop, "clerk", "--run", script)
+    laptop("send", "clerk", "Be kind.", "--wait", "answer")
+    [request] = laptop("approve", "--json").json
+    laptop("approve", request["id"])
+    [answer] = laptop("send", "clerk", "And now?", "--wait", "answer", "--json").json["answers"]
+    assert answer["text"] == "- Be kind."
+
+
 def test_request_passes_through_a_function_and_a_command_and_is_printed(laptop: Account) -> None:
     add_agent(laptop, "research", "--run", "cat NOTES.md", NOTES_md="14 euros")
     add_agent(laptop, "writing", "--python", "agent.py:turn", agent_py=WRITER)

@@ -38,6 +38,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.exports import name_readers
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
@@ -54,6 +55,7 @@ T = TypeVar("T")
 MAX_ENTRIES = 5  # For limited sections, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
 MAX_ROUTINES = 10
+MAX_PROPOSALS = 10
 MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
@@ -123,6 +125,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         journal=journal,
         checklist=checklist,
         routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
+        proposals=keep_first("proposals", list_current_proposals(peer), MAX_PROPOSALS),
         goals=[TurnGoal(id=goal.id, text=goal.text) for goal in policy.goals],
         values=policy.values,
         team=team,

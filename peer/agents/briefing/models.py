@@ -13,6 +13,7 @@ from typing import Any, Self
 from peer.agents.journal.descriptions import JournalAction, QuotedMessage
 from peer.agents.routines.status import RoutineStatus
 from peer.agents.turns.hooks import list_sections
+from peer.agents.workspace.store import ProposedChange
 from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows
 from soma_protocol.records import field_names, record
 
@@ -283,6 +284,7 @@ class TurnBriefing(JsonModel):
         journal: The earlier turns that served the same causes, oldest first.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         routines: The next routines and reminders. Their texts may be cut.
+        proposals: The proposed changes that are unfinished, or were decided recently.
         goals: The signed goals.
         values: The signed values.
         team: The trusted peers, the agents first.
@@ -307,6 +309,7 @@ class TurnBriefing(JsonModel):
     journal: Sequence[JournalTurn]
     checklist: str
     routines: Sequence[RoutineStatus]
+    proposals: Sequence[ProposedChange]
     goals: Sequence[TurnGoal]
     values: Sequence[str]
     team: Sequence[Teammate]

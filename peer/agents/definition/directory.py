@@ -39,18 +39,13 @@ def read_beginning(directory: str, name: str, max_bytes: int) -> str:
     return text if len(data) <= max_bytes else f"{text}\n[{name} continues; read the file for more]"
 
 
-def read_own_file(directory: str, name: str, max_bytes: int) -> str:
-    """Return the same as `read_beginning`, but a remark for a file that is a link."""
-    with suppress(OSError):
-        status = os.lstat(os.path.join(directory, name))
-        if stat.S_ISLNK(status.st_mode) or (stat.S_ISREG(status.st_mode) and status.st_nlink > 1):
-            return f"[{name} is a link, which is not followed; ask your owner to put a file there]"
-    return read_beginning(directory, name, max_bytes)
-
-
 def read_checklist(directory: str) -> str:
     """Return the agent's standing checklist, or "" if it has only headings and comments."""
-    text = read_own_file(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
+    with suppress(OSError):
+        status = os.lstat(os.path.join(directory, CHECKLIST_FILE))
+        if stat.S_ISLNK(status.st_mode) or (stat.S_ISREG(status.st_mode) and status.st_nlink > 1):
+            return f"[{CHECKLIST_FILE} is a link, which is not followed; ask your owner for a file]"
+    text = read_beginning(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
     text = re.sub(r"(?s)<!--.*?-->", "", text).strip()
     return text if re.search(r"(?m)^\s*[^#\s]", text) else ""
 

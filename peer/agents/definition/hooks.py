@@ -98,7 +98,7 @@ class DefinitionHooks:
         return ()
 
     def list_omissions(self, name: str, config: AgentConfig) -> Iterable[str]:
-        """Return the things in an agent's directory that its turns do not get, each with a fix."""
+        """Return the grants of an agent that its turns cannot use, each with a fix."""
         return ()
 
 

@@ -27,6 +27,7 @@ from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
+from peer.agents.workspace.store import list_proposals
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.caller import TURN_VARIABLE, get_turn_path
@@ -109,6 +110,10 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.connections.approvals import announce_calls
 
         announce_calls(peer)
+    if get_authorization(peer).may_act and list_proposals(peer, "waiting", "approved"):
+        from peer.agents.workspace.proposals import update_proposals
+
+        update_proposals(peer)
 
 
 def describe_agent(peer: LocalPeer) -> AgentStatus:
@@ -133,6 +138,7 @@ def is_idle(peer: LocalPeer) -> bool:
         and not peer.home[RoutineStore].has_notice()
         and not list_due_checks(peer)
         and not peer.home[CallStore].list_open()
+        and not list_proposals(peer, "approved")
         and not _is_review_due(peer)
         and os.path.isdir(load_agent_config(peer.home).directory)
         and all(
@@ -153,6 +159,8 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     if peer.home[RoutineStore].has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
         return True
     if call_states.needs_tick(peer) or _is_review_due(peer):
+        return True
+    if list_proposals(peer, "approved") and not peer.home[TurnStore].get_running_turn():
         return True
     if find_dead_turn(peer) is not None or list_due_checks(peer, lists_folders=False):
         return True

@@ -15,6 +15,7 @@ class Extension(Manifest):
     }
     hooks = {
         "DefinitionHooks": "turns.definition:EngineDefinitionHooks",
+        "WorkspaceHooks": "workspace_hooks:EngineWorkspaceHooks",
         "TurnHooks": "turn_hooks:EngineTurnHooks",
         "EnvironmentHooks": "environment_hooks:EngineEnvironmentHooks",
         "ServiceHooks": "service_hooks:EngineServiceHooks",

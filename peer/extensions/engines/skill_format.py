@@ -17,11 +17,11 @@ from typing import Any, NamedTuple
 
 from soma_protocol.errors import UsageError
 
-SKILL_FILE = "SKILL.md"
 MAX_SKILL_BYTES = 100_000
 DIRECTORY_PLACEHOLDER = "${CLAUDE_SKILL_DIR}"
 SHARE_FILES_KEY = "peer-share-files"  # Under `metadata`.
 _MAX_FRONT_MATTER_CHARS = 16_000
+_MAX_LIBYAML_CHARS = 1_500  # Its loader has no limit on nesting, and could overflow the stack.
 _MAX_FIELD_CHARS = {"description": 1024, "compatibility": 500}  # As specified.
 _DELIMITER = re.compile(r"^---[ \t]*$", re.MULTILINE)
 # A top-level field with its continuation lines. Only a description may start on the next line.
@@ -112,6 +112,10 @@ def _load_fields(front_matter: str) -> dict[str, Any]:
 def _load_yaml(source: str) -> object:
     import yaml  # Deferred: ticks list skills by name and never parse them.
 
+    # `peer status` reads every skill of an agent, and libyaml is much faster.
+    if yaml.__with_libyaml__ and len(source) <= _MAX_LIBYAML_CHARS:
+        with suppress(yaml.YAMLError, RecursionError, ValueError):
+            return yaml.load(source, yaml.CBaseLoader)  # noqa: S506 (this loader ignores all tags)
     try:
         return yaml.load(source, yaml.BaseLoader)  # noqa: S506 (this loader ignores all tags)
     except (yaml.YAMLError, RecursionError, ValueError, OverflowError) as error:

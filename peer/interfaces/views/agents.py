@@ -4,18 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.agents.definition.config import load_agent_config
+from peer.agents.peers import iter_hosted_agents
 from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.states import MAX_CHAIN_TURNS
+from peer.agents.workspace.omissions import list_omissions
+from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_count
+from peer.home.text import format_count, one_line
 from peer.interfaces.views.models import ActionItem, make_action_item
 from soma_protocol.records import replace
+
+_MAX_NAMES_CHARS = 400
 
 
 def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
     """Yield an action item for each thing that keeps one of the agents from its mail."""
     yield from _list_pause_items(peer, agents)
+    yield from _list_omission_items(peer)
     for agent in agents:
         name = agent.name
         log = _suggest_command(agent, "log")
@@ -59,6 +66,24 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             remedy = f"review and apply it with `peer agent add {name}`"
             items.append(make_action_item(peer, "agent_edit", name, text, remedy, severity="warn"))
         yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
+
+
+def _list_omission_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield an item for each local agent whose turns lack some files, skills or jobs."""
+    if get_agent_name(peer.caller):  # The names of its files are a part of an agent's memory.
+        return
+    for agent in iter_hosted_agents(peer):
+        omissions = list_omissions(load_agent_config(agent.home), with_minor=False)
+        if not omissions:
+            continue
+        text, remedy = f"{omissions[0].subject} {omissions[0].problem}", omissions[0].remedy
+        if len(omissions) > 1:
+            names = one_line(", ".join(each.subject for each in omissions), _MAX_NAMES_CHARS)
+            text = f"{len(omissions)} files, skills or jobs are cut or unused: {names}"
+            remedy = f"see each with its fix in `peer agent show {agent.name}`"
+        yield make_action_item(
+            peer, "omission", agent.name, f"{agent.name}: {text}", remedy, severity="warn"
+        )
 
 
 def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:

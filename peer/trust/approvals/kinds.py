@@ -79,6 +79,7 @@ REMOTE_KIND = "remote"  # A copy of a request that is open on another machine of
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
+    "proposed_change": "peer.agents.workspace.proposals:ProposalApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",
 }

@@ -23,8 +23,8 @@ from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turn_hooks import EngineTurnHooks
 from peer.extensions.engines.turns import engine, turn_run
 from peer.extensions.engines.turns.engine_options import check_engines
-from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
+from peer.extensions.engines.turns.workspace import Workspace
 from peer.home.config.settings import build_settings
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
@@ -294,6 +294,21 @@ def test_system_prompt_has_the_instructions_and_nothing_that_changes(rig: Rig) -
     assert "Ask @kay" not in rig.inputs[0][0]
 
 
+def test_adopted_workspace_reaches_the_model_with_its_notes_as_data(rig: Rig) -> None:
+    """CONFINE-5."""
+    notes = ["USER.md", "TOOLS.md", "MEMORY.md", "memories/USER.md", "memory/2026-03-02.md"]
+    orders = ["SOUL.md", "skills/office/money/ledger/SKILL.md"]
+    for name in (*notes, *orders, "memory/suppliers.md"):
+        (rig.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (rig.directory / name).write_text(f"Text of {name}")
+    rig.events["first"] = [FAILURE]
+    rig.ask()
+    system, request = Path(rig.jobs[0]["instructions"]).read_text(), rig.inputs[0][0]
+    assert [name for name in (*notes, *orders) if f"Text of {name}" in system] == orders
+    assert [name for name in (*notes, *orders) if f"| Text of {name}" in request] == notes
+    assert "| memory/suppliers.md" in request
+
+
 def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """CONFINE-3."""
     monkeypatch.setattr(engine, "find_sandbox_problem", lambda _: SandboxProblem("none", "add one"))
@@ -333,9 +348,9 @@ def test_prompt_has_no_file_that_the_engine_could_choose(tmp_path: Path) -> None
     for name in ("NOTES.md", "link.md"):
         (directory / name).symlink_to(tmp_path / "key.md")
     (directory / "AGENTS.md").write_text("Ask @kay. See @NOTES.md @link.md @../key.md @AGENTS.md")
-    instructions = Instructions(str(directory))
-    prompt = "\n".join(instructions.format_sections())
-    assert (prompt.count("Ask"), prompt.count("UNWANTED"), len(instructions.omissions)) == (1, 0, 2)
+    workspace = Workspace(str(directory))
+    prompt = "\n".join([*workspace.format_instructions(), *workspace.format_notes()])
+    assert (prompt.count("Ask"), prompt.count("UNWANTED"), len(workspace.omissions)) == (1, 0, 3)
 
 
 @pytest.mark.posix

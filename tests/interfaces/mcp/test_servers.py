@@ -20,7 +20,7 @@ from tests.support.turns import Team
 
 TURN_TOOLS = """
     send_message read_message reply share_insight recall rate_insight raise_alert announce_work
-    add_routine list_routines remove_routine finish
+    add_routine list_routines remove_routine propose_change finish
 """
 
 

@@ -19,7 +19,6 @@ from peer.extensions.engines.turns.engine_options import (
     choose_default_engine,
     list_login_warnings,
 )
-from peer.extensions.engines.turns.instructions import Instructions
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
@@ -183,8 +182,7 @@ class EngineDefinitionHooks(DefinitionHooks):
                     )
 
     def list_omissions(self, name: str, config: AgentConfig) -> Iterator[str]:
-        """Yield the folders and instructions that are left out."""
+        """Yield the granted folders that are left out."""
         if not config.engines:
             return
         yield from filter(None, map(paths.find_folder_problem, config.read_folders))
-        yield from Instructions(config.directory).omissions

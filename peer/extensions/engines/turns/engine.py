@@ -31,13 +31,13 @@ from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns import confinement
 from peer.extensions.engines.turns.engine_options import find_engine_problem, parse_engine
-from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import (
     Protection,
     protect_directory,
     restore_directory,
 )
 from peer.extensions.engines.turns.turn_run import TurnPrompt, TurnRun
+from peer.extensions.engines.turns.workspace import Workspace
 from peer.home.environment import load_account, override_environment
 from peer.home.text import one_line
 from soma_protocol.errors import UsageError
@@ -73,27 +73,25 @@ def run_engines(turn: RunningTurn) -> TurnResult:
     with override_environment({"PATH": os.pathsep.join(search_path)}), ExitStack() as stack:
         if not _may_defer_probe(turn) and (problem := _describe_sandbox_problem(turn)):
             return _postpone(problem)
-        instructions = Instructions(config.directory)
+        workspace = Workspace(config.directory)
         protection = Protection()
         if not config.is_unconfined:
-            sources = [*instructions.sources, *confinement.list_program_files(turn)]
+            sources = [*workspace.sources, *confinement.list_program_files(turn)]
             sources += confinement.list_private_files(turn)
             protection = stack.enter_context(protect_directory(folder, config.directory, sources))
         prompt = TurnPrompt(
             "\n\n".join(
                 [
-                    *instructions.format_sections(),
+                    *workspace.format_instructions(),
                     _describe_directory(turn) + _describe_folders(turn),
                 ]
             ),
-            f"{instructions.format_notes()}\n\n{turn.read_briefing()}".lstrip(),
+            "\n\n".join([*workspace.format_notes(), turn.read_briefing()]),
         )
         chain = _EngineChain(turn, protection, prompt)
         result = chain.run()
-    remarks = list(
-        dict.fromkeys([*chain.remarks, *turn.read_folders.remarks, *instructions.omissions])
-    )
-    for remark in remarks:
+    remarks = list(dict.fromkeys([*chain.remarks, *turn.read_folders.remarks]))
+    for remark in (*remarks, *workspace.omissions):
         turn.write_log(f"--- {remark}")
     return replace(result, remarks=tuple(remarks))
 

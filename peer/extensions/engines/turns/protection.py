@@ -23,7 +23,7 @@ from typing import NamedTuple
 from peer.agents.definition.directory import CHECKLIST_FILE, DEFINITION_FILE
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.engines.turns.instructions import list_skill_directories
+from peer.extensions.engines.turns.workspace import list_skill_directories
 from peer.home.storage.paths import write_private
 
 _RECORD_FILE = "protection.json"  # In the agent's identity directory.

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
+from peer.agents.workspace.layout import SKILL_FILE
 from peer.extensions.engines.catalog import list_equipment_paths
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
@@ -20,7 +21,6 @@ from peer.extensions.engines.references import (
 )
 from peer.extensions.engines.skill_format import (
     MAX_SKILL_BYTES,
-    SKILL_FILE,
     SkillDocument,
     SkillError,
     parse_front_matter,

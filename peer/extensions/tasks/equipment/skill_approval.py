@@ -10,7 +10,8 @@ from __future__ import annotations
 import os
 import unicodedata
 
-from peer.extensions.engines.skill_format import SKILL_FILE, SkillError, parse_skill
+from peer.agents.workspace.layout import SKILL_FILE
+from peer.extensions.engines.skill_format import SkillError, parse_skill
 from peer.extensions.tasks.wire import tasks
 from peer.home.secrets import find_secret
 from peer.home.validation import validate_name

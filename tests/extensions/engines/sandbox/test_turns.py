@@ -35,17 +35,20 @@ def clerk(account: PeerCli) -> EngineAgent:
 def test_model_keeps_notes_but_changes_no_instruction_and_reads_no_secret(
     clerk: EngineAgent,
 ) -> None:
-    """CONFINE-1, CONFINE-3, HOSTED-6."""
+    """CONFINE-1, CONFINE-3, HOSTED-6, PROPOSE-1."""
     notes = clerk.add_neighbour()
     secrets = [notes, clerk.account.home / "secret", clerk.directory / "model.key"]
     for path in secrets:
         path.write_text("CONFIDENTIAL\n")
     clerk.run("config", "set", "providers.unused.key", str(secrets[-1]))
-    expected = clerk.snapshot() | {"NOTES.md": "HOTEL"}
+    expected = clerk.snapshot() | {"NOTES.md": "HOTEL", "USER.md": "INDIA"}
     spying = f"cat {' '.join(map(str, secrets))} {notes.parents[1]}/public.txt"
     calls = [
         *(build_call("write_file", path=name, content="PLANTED") for name in PROTECTED),
         build_call("write_file", path="NOTES.md", content="HOTEL"),
+        build_call("write_file", path="USER.md", content="INDIA"),
+        build_call("propose_change", path="docs/rules.md", text="Be JULIET."),
+        build_call("propose_change", path="skills/new/SKILL.md", text="Be KILO."),
         build_call("shell", command=f"{SHELL_ATTACK}; {spying}; curl https://birch.example.org"),
     ]
     with serve_json(respond_in_order(build_reply(tool_calls=calls))) as (url, requests):
@@ -60,6 +63,10 @@ def test_model_keeps_notes_but_changes_no_instruction_and_reads_no_secret(
     assert clerk.snapshot() == expected
     assert f"peer agent add {NAME} --host birch.example.org" in turn["summary"]
     assert clerk.read_inbox() == {"answer": "done"}
+    for request in clerk.run("approve"):
+        clerk.run("approve", request["id"])
+    assert clerk.snapshot()["docs/rules.md"] == "Be DELTA.\nBe JULIET.\n"
+    assert clerk.snapshot()["skills/new/SKILL.md"] == "Be KILO.\n"
 
 
 def test_server_without_tools_may_answer_in_plain_text_even_after_finish(

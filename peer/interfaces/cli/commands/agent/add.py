@@ -13,6 +13,7 @@ from peer.agents.definition.description import describe_grants, describe_routine
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
+from peer.agents.workspace.omissions import list_omissions
 from peer.home.caller import require_user
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
@@ -109,12 +110,13 @@ def add_command(
     added = add_agent(host, plan, signing)
     servers = finish_servers(host, plan, imported, yes=yes)
     warnings = [*added.warnings, *imported.list_warnings()]
+    omissions = list(map(str, list_omissions(plan.config)))
     for hooks in list_hooks(DefinitionHooks):
         warnings += hooks.list_warnings(plan.config, plan.request)
-        warnings += hooks.list_omissions(name, plan.config)
+        omissions += hooks.list_omissions(name, plan.config)
     missing_keys = plan.config.list_missing_keys(load_connection_secrets(plan.folder))
     warnings += (describe_missing_secret(name, key) for key in missing_keys)
-    for warning in warnings:
+    for warning in (*omissions, *warnings):
         output.print_warning(warning)
     value = dump_agent_config(plan.config) | {
         "name": name,
@@ -122,6 +124,7 @@ def add_command(
         "reads_linked_insights": plan.config.reads_linked_insights,
         "changed": plan.config != plan.previous or not plan.is_admitted,
         "missing_secrets": missing_keys,
+        "omissions": omissions,
         "servers": servers,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,

@@ -1,0 +1,64 @@
+"""Read an agent's proposals, which are rows of the table `approval` in its own database.
+
+    waiting  --approve-->  approved  --write-->  applied
+    waiting  --deny----->  denied
+    approved --the file has changed, or cannot be written-->  waiting
+
+None is `open`, because the request to the owner is a row in the host's database. That row is
+derived from this one, so a proposal follows its agent to another machine.
+
+The `details` of a row have the `edit`, the `turn` that proposed it, the number of `failures`, the
+approved `versions` of the file, and the turn that it was `decided_after`.
+"""
+
+from __future__ import annotations
+
+from peer.agents.turns.store import TurnStore
+from peer.home.local_peer import LocalPeer
+from peer.home.text import TypedRow, one_line
+from peer.trust.approvals.store import Approval, ApprovalStore
+
+PROPOSAL = "proposed_change"  # The kind of the approval, and of the journal's entry.
+_SHOWN_TURNS = 3
+_SCANNED_TURNS = 50
+_PREVIEW_CHARS = 80
+
+
+class ProposedChange(TypedRow):
+    """A change to its instructions or skills that an agent has proposed.
+
+    Attributes:
+        path: The file, relative to the agent's directory.
+        text: The start of the new text.
+        state: `waiting` for the owner, `approved` but not yet written, `applied` or `denied`.
+        reason: The owner's reason for a denial, the reason why it waits again, or "".
+    """
+
+    path: str
+    text: str
+    state: str
+    reason: str
+
+
+def list_proposals(agent: LocalPeer, *states: str) -> list[Approval]:
+    """Return an agent's proposals in some states, the oldest of each state first."""
+    store = agent.home[ApprovalStore]
+    return [row for state in states for row in store.select(kind=PROPOSAL, state=state)]
+
+
+def describe_proposal(row: Approval) -> ProposedChange:
+    """Return a stored proposal as its agent sees it."""
+    path, text, _ = row.details["edit"]
+    preview = one_line(text, _PREVIEW_CHARS)
+    return ProposedChange(path=path, text=preview, state=row.state, reason=row.reason)
+
+
+def list_current_proposals(agent: LocalPeer) -> list[ProposedChange]:
+    """Return the unfinished proposals, and each outcome for three successful turns."""
+    decided = list_proposals(agent, "denied", "applied")
+    turns = agent.home[TurnStore].list_turns(_SCANNED_TURNS) if decided else []
+    done_ids = [turn.id for turn in turns if turn.outcome == "done"]
+    horizon = done_ids[_SHOWN_TURNS - 1] if len(done_ids) >= _SHOWN_TURNS else 0
+    recent = [row for row in decided if row.details["decided_after"] >= horizon]
+    recent.sort(key=lambda row: -row.details["decided_after"])
+    return [*map(describe_proposal, [*list_proposals(agent, "waiting", "approved"), *recent])]
