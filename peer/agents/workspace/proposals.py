@@ -27,10 +27,11 @@ from peer.agents.turns.store import TurnStore
 from peer.agents.workspace.edits import Edit, check_edit, hash_content, plan_edit, read_content
 from peer.agents.workspace.store import PROPOSAL, ProposedChange, describe_proposal, list_proposals
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.text import format_timestamp
 from peer.home.validation import check_utf8
 from peer.platform.untrusted_files import replace_untrusted_file
-from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval
+from peer.trust.approvals.kinds import ApprovalKind, build_request, request_update, require_approval
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError
@@ -108,6 +109,8 @@ def _apply_approved(agent: LocalPeer) -> None:
                 _save(agent, row, "waiting", str(error), failures=row.details["failures"] + 1)
             else:
                 _save(agent, row, "applied")
+                # A copy that has this outcome must have the new file too.
+                agent.home.state.delete(state_keys.COPY_SCANNED_AT)
 
 
 def _write_change(agent: LocalPeer, row: Approval) -> None:
@@ -172,6 +175,7 @@ class ProposalApprovals(ApprovalKind):
             with self.peer.home.transaction():
                 self.peer.home[ApprovalStore].delete(id=approval.id)
             update_proposals(agent)
+            request_update(agent)
             [outcome] = agent.home[ApprovalStore].select(id=row.id)
             if outcome.state == "waiting":
                 raise UsageError(f"nothing was changed: {outcome.reason}")

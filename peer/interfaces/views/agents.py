@@ -21,8 +21,7 @@ _MAX_NAMES_CHARS = 400
 
 def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
     """Yield an action item for each thing that keeps one of the agents from its mail."""
-    yield from _list_pause_items(peer, agents)
-    yield from _list_omission_items(peer)
+    yield from (*_list_pause_items(peer, agents), *_list_omission_items(peer))
     for agent in agents:
         name = agent.name
         log = _suggest_command(agent, "log")
