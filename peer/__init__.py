@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from peer.agents.journal.descriptions import JournalAction as JournalAction
     from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
+    from peer.agents.snapshots.changes import FileNotice as FileNotice
     from peer.agents.status import AgentSummary as AgentSummary
     from peer.agents.turn import SearchResult as SearchResult
     from peer.agents.workspace.store import ProposedChange as ProposedChange
@@ -83,6 +84,7 @@ _MODULES = {
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
     "peer.agents.status": ("AgentSummary",),
+    "peer.agents.snapshots.changes": ("FileNotice",),
     "peer.agents.turn": ("SearchResult", "Turn"),
     "peer.agents.briefing.models": (
         "JournalTurn",

@@ -9,6 +9,7 @@
     routines    Standing work: schedules, conditions, watched folders and reminders.
     memory      The search in an agent's mail, journal, summaries and notes.
     workspace   The instructions, skills and notes, and the changes that an agent proposes.
+    snapshots   The states of its directory around each turn, for review, undo and copies.
     briefing    The data that a turn is given, and its text.
     replication The copies of an agent on its owner's other machines.
     runner      Begin a turn, run it in a process, and end it.

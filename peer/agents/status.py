@@ -24,6 +24,12 @@ from peer.agents.replication import status as copy_status
 from peer.agents.replication.copies import load_description, view_copy
 from peer.agents.routines.status import list_routines
 from peer.agents.runner import launcher
+from peer.agents.snapshots.changes import (
+    FileChange,
+    find_set_aside_turn,
+    find_snapshot_error,
+    load_changes,
+)
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
@@ -78,6 +84,8 @@ class AgentSummary(JsonModel):
             agent of another machine.
         connection_problems: Likewise, a sentence with the fix for each connection whose last use
             has failed for another reason.
+        snapshot_error: Likewise, why its last turn cannot be undone, with the fix, or "".
+        set_aside_turn: Likewise, its last turn in 24 hours that had files set aside, or None.
     """
 
     name: str
@@ -101,6 +109,8 @@ class AgentSummary(JsonModel):
     copies: copy_status.CopyStatus | None = None
     missing_secrets: Sequence[str] = ()
     connection_problems: Sequence[str] = ()
+    snapshot_error: str = ""
+    set_aside_turn: int | None = None
 
 
 @record
@@ -115,6 +125,10 @@ class TurnSummary(JsonModel):
         first_turn: The first turn that served its causes, which it repeats or continues.
         is_continuation: Whether it got the outcomes that an earlier turn has waited for.
         actions: The entries of the journal that it performed or replayed.
+        files: The first 50 files that have changed during it.
+        file_count: The number of all those files.
+        snapshot_error: Why its changes are unknown, or "".
+        is_undone: Whether the owner has taken them back.
     """
 
     id: int
@@ -130,6 +144,10 @@ class TurnSummary(JsonModel):
     first_turn: int
     is_continuation: bool
     actions: Sequence[JournalAction]
+    files: Sequence[FileChange]
+    file_count: int
+    snapshot_error: str
+    is_undone: bool
 
 
 def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSummary]:
@@ -228,6 +246,8 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             )
             pending_edit = find_pending_edit(agent.home)
             copies = None if status.state == "joining" else copy_status.describe_sent_copies(agent)
+            snapshot_error = find_snapshot_error(agent.home)
+            set_aside_turn = find_set_aside_turn(agent.home, peer.clock.wall_ms())
             broken = _list_connection_problems(agent)
             missing = load_agent_config(agent.home).list_missing_keys(
                 load_connection_secrets(folder)
@@ -243,6 +263,8 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
         copies=copies,
         missing_secrets=missing,
         connection_problems=() if missing else broken,
+        snapshot_error=snapshot_error,
+        set_aside_turn=set_aside_turn,
     )
 
 
@@ -370,6 +392,7 @@ def list_waiting_work(agent: LocalPeer) -> list[Row]:
 def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
     entries = agent.home[JournalStore].list_entries(turn.journal_id)
     own_entries = [entry for entry in entries if turn.id in (entry.turn_id, entry.last_turn_id)]
+    changes = load_changes(turn)
     return TurnSummary(
         id=turn.id,
         started_at=format_timestamp(turn.started_at),
@@ -384,23 +407,33 @@ def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
         first_turn=turn.journal_id,
         is_continuation=bool(turn.is_continuation),
         actions=list(describe_actions(agent, own_entries)),
+        files=changes.files,
+        file_count=changes.file_count,
+        snapshot_error=changes.error,
+        is_undone=changes.is_undone,
     )
 
 
 def read_turn_files(agent: LocalPeer, turn_id: int) -> Row:
-    """Return the `briefing` and the `log` of one of a local agent's latest turns.
+    """Return the `briefing`, the `log`, the changed `files` and the `diff` of a local agent's turn.
 
     Raises:
-        NotFoundError: There is no such turn, or its files have been deleted.
+        NotFoundError: There is no such turn, or it is old and has changed no file.
     """
+    from peer.agents.snapshots.tracking import read_diff
+
+    turn = agent.home[TurnStore].find_turn(turn_id) if turn_id.bit_length() < 64 else None
     folder = launcher.get_turn_folder(agent.folder or "", turn_id)
-    if not os.path.isdir(folder):
+    if turn is None or not (turn.changes or os.path.isdir(folder)):
         raise NotFoundError(
             f"{agent.name} has no turn {turn_id} among its last {launcher.KEPT_TURN_FOLDERS}",
             f"list them with `peer agent log {agent.name}`",
         )
-    texts = {"briefing": "", "log": ""}
+    expired = f"[kept only for the last {launcher.KEPT_TURN_FOLDERS} turns on this machine]"
+    texts = dict.fromkeys(("briefing", "log"), "" if os.path.isdir(folder) else expired)
     for field, name in (("briefing", launcher.BRIEFING_FILE), ("log", launcher.LOG_FILE)):
         with suppress(OSError), open(os.path.join(folder, name), "rb") as file:
             texts[field] = file.read().decode(errors="replace")
-    return texts
+    changes = load_changes(turn)
+    diff = f"[no snapshot: {changes.error}]" if changes.error else read_diff(agent, changes)
+    return {**texts, "files": changes.files, "diff": diff}

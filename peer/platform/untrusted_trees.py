@@ -16,6 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import PureWindowsPath
 from typing import NamedTuple
 
+from peer.platform.deletion import make_accessible
 from peer.platform.files import (
     O_BINARY,
     O_DIRECTORY,
@@ -108,6 +109,22 @@ class OpenDirectory(NamedTuple):
             remove = os.rmdir if is_folder(status) else os.unlink
             remove(self._locate(name), dir_fd=self.descriptor)
             self._sync()
+
+    def unlock(self, name: str, permissions: int) -> None:
+        """Give the user all permissions on a subdirectory if it lacks one of some."""
+        status = self.find_status(name)
+        if status and is_folder(status) and status.st_mode & permissions != permissions:
+            make_accessible(self._locate(name), self.descriptor)
+
+    def move(self, name: str, target: OpenDirectory, new_name: str) -> None:
+        """Durably rename an entry, even if an agent has made the directories read-only."""
+        for descriptor in filter(None, (self.descriptor, target.descriptor)):
+            if not (mode := os.fstat(descriptor).st_mode) & stat.S_IWUSR:
+                set_file_mode(descriptor, stat.S_IMODE(mode) | stat.S_IWUSR)
+        self.unlock(name, stat.S_IWUSR)
+        source, destination = self._locate(name), target._locate(new_name)
+        os.rename(source, destination, src_dir_fd=self.descriptor, dst_dir_fd=target.descriptor)
+        self._sync()
 
     def _sync(self) -> None:
         if self.descriptor is not None:

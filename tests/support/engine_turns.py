@@ -114,7 +114,7 @@ class EngineAgent:
         for path in self.directory.rglob("*"):
             text = path.read_text() if path.is_file() else "directory"
             name = str(path.relative_to(self.directory))
-            if not name.startswith("rejected-") and (name, text) != (
+            if ".set-aside" not in name and (name, text) != (
                 "agent.toml",
                 self._definition,
             ):

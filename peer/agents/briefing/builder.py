@@ -34,6 +34,7 @@ from peer.agents.journal.store import CANCELLATION, JournalEntry, JournalStore
 from peer.agents.routines.runs import HEARTBEAT, unpack_event
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.routines.store import RoutineStore
+from peer.agents.snapshots.changes import list_file_notices
 from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
@@ -132,6 +133,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         insights=insights,
         memories=(),
         recent_turns=_list_recent_turns(peer, turn),
+        file_notices=list(list_file_notices(peer.home, MAX_ENTRIES)),
         budget=TurnBudget(
             dollars=compute_remaining_budget(peer) / 1e6, turns=count_remaining_turns(peer)
         ),

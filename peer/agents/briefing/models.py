@@ -12,6 +12,7 @@ from typing import Any, Self
 
 from peer.agents.journal.descriptions import JournalAction, QuotedMessage
 from peer.agents.routines.status import RoutineStatus
+from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import list_sections
 from peer.agents.workspace.store import ProposedChange
 from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows
@@ -291,6 +292,7 @@ class TurnBriefing(JsonModel):
         insights: The relevant and the new insights.
         memories: The passages of its past that match the request best, oldest first.
         recent_turns: The last turns, oldest first.
+        file_notices: The undos and the files set aside since the last successful turn began.
         budget: The rest of today's limits.
         omitted: The number of entries that did not fit, by the name of their list.
             `unsearched_files` counts the Markdown files and folders beyond the search's limits.
@@ -316,6 +318,7 @@ class TurnBriefing(JsonModel):
     insights: Sequence[TurnInsight]
     memories: Sequence[TurnMemory]
     recent_turns: Sequence[RecentTurn]
+    file_notices: Sequence[FileNotice]
     budget: TurnBudget
     omitted: dict[str, int]
     sections: dict[str, Any]

@@ -33,6 +33,7 @@ from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
+from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import TurnRecord
 from peer.agents.workspace.layout import find_notes
@@ -192,6 +193,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | 
             "Your last turns",
             map(partial(_format_turn, peer), _list_other_turns(briefing)),
         ),
+        ("file_notices", "Changes to your files", map(_format_file_notice, briefing.file_notices)),
         ("requests", "The request that you are continuing", _format_requests(peer, briefing)),
         ("journal", _JOURNAL_TITLE, map(partial(_format_journal_turn, peer), briefing.journal)),
         ("causes", "Why you were woken", _format_causes(peer, briefing)),
@@ -241,6 +243,16 @@ def _describe_reader(briefing: TurnBriefing, command: str) -> str:
         f"Your final text is sent to your owner, {briefing.reader}. If you have nothing to tell "
         f"them, write only {silence}."
     )
+
+
+def _format_file_notice(notice: FileNotice) -> str:
+    texts = {
+        "undone": "Your owner has undone its changes to files. Do not make them again unasked.",
+        "redone": "Your owner had undone its changes to files, and has put them back.",
+        "set_aside": "Files that could run outside your sandbox were renamed. Leave them so.",
+    }
+    paths = quote_untrusted(", ".join(notice.paths))
+    return f"Turn {notice.turn}: {texts[notice.event]} They include:\n{paths}"
 
 
 def _list_other_turns(briefing: TurnBriefing) -> list[RecentTurn]:

@@ -54,6 +54,7 @@ STATE_KEYS = (
     state_keys.AGENT_DEFINITION,
     state_keys.AGENT_ADDED_AT,
     state_keys.AGENT_PAUSED_AT,
+    state_keys.AGENT_UNDOS,
     state_keys.HAS_LINKED_INPUT,
     state_keys.TURN_CHARTER_DIGEST,
 )

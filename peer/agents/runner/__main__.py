@@ -19,6 +19,7 @@ from peer.agents.runner import launcher
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.ticker import Ticker, delegate_tick, load_ticker
+from peer.agents.snapshots.tracking import begin_tracking, compact_store, finish_tracking
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import TurnResult, TurnStore
 from peer.home import lock
@@ -48,7 +49,10 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
                 if acquired:
                     if launcher.confirm_start(peer, turn_id):
                         turn = RunningTurn(peer, host, turn_id, ticker_module)
-                        _end_turn(peer, turn_id, _run_turn(turn))
+                        begin_tracking(peer, turn_id, turn.config.directory)
+                        result = _run_turn(turn)
+                        finish_tracking(peer)
+                        _end_turn(peer, turn_id, result)
                     break
             sleep_ms(_LOCK_RETRY_MS)
         if exchanges_copies(peer):
@@ -57,6 +61,7 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
             hooks.follow_turn(peer, host)
         if ticker_module and (_has_more_work(peer) or not delegate_tick(peer, host)):
             _tick_after_turn(peer, host, load_ticker(ticker_module))
+    compact_store(folder)
 
 
 def _send_copies(peer: LocalPeer) -> None:

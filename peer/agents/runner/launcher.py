@@ -86,6 +86,11 @@ def locate_calling_turn(peer: LocalPeer) -> str:
 def update_agent(peer: LocalPeer) -> None:
     """End a turn whose process has died, collect causes, and record the state for the heartbeat."""
     end_dead_turn(peer)
+    if peer.home.state.has(state_keys.AGENT_UNFINISHED_UNDO):
+        from peer.agents.snapshots.undo import recover_undo
+
+        with suppress(SomaError):  # The agent's state names the command that shows the error.
+            recover_undo(peer)
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
             call_states.update_calls(peer)
@@ -134,6 +139,7 @@ def is_idle(peer: LocalPeer) -> bool:
     return (
         get_announced_state(peer) == "idle"
         and not state.get(state_keys.AGENT_PAUSED_AT)
+        and not state.has(state_keys.AGENT_UNFINISHED_UNDO)
         and not peer.home[RoutineStore].has_due_slot(now_ms)
         and not peer.home[RoutineStore].has_notice()
         and not list_due_checks(peer)
@@ -209,6 +215,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
     if (turn := find_dead_turn(peer)) is None:
         return
     from peer.agents.runner.lifecycle import end_turn
+    from peer.agents.snapshots.tracking import finish_tracking
     from peer.home.processes.child_process import kill_leftover_processes
 
     assert peer.folder is not None
@@ -219,6 +226,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
             kill_leftover_processes(peer.folder, data_path, TURN_VARIABLE)
             for hooks in list_hooks(TurnHooks):
                 hooks.clean_up(peer)
+            finish_tracking(peer)
             end_turn(peer, turn.id, TurnResult(error=KILLED, is_killed=True))
 
 

@@ -3,6 +3,9 @@
     scan      List the directory, within the limits of a snapshot.
     store     The git objects, and their garbage collection.
     capture   Take a snapshot.
+    changes   The record of a turn's changes in the database.
+    tracking  The snapshots around a turn, and their difference.
+    undo      Take back a turn's changes.
     transfer  Export a snapshot to the owner's other machines, and restore it there.
 
 git never sees the directory. This package reads it without following links and passes on the bytes,

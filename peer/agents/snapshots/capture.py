@@ -20,7 +20,6 @@ from peer.agents.snapshots.store import (
     SnapshotStore,
     add_blob,
     hash_blob,
-    require_git,
 )
 from peer.platform.untrusted_trees import open_parent
 
@@ -35,7 +34,9 @@ def take_snapshot(store: SnapshotStore, directory: str) -> str:
         SomaError: git is missing or fails.
         OSError: The directory cannot be listed.
     """
-    require_git()
+    if store.load_record("source") != {"directory": directory}:
+        store.save_record("source", {"directory": directory})
+    store.require_git()
     latest = store.load_record("latest")
     try:
         return _update(store, directory, latest if store.list_pack_files() else {})
@@ -53,7 +54,8 @@ def _update(store: SnapshotStore, directory: str, latest: Mapping[str, Any]) -> 
     listing = Listing(directory)
     listing.limit_size(known_stamps)
     stamps = {path: make_stamp(status) for path, status in listing.files.items()}
-    if history and stamps == known_stamps and listing.omitted == _decode_omitted(latest):
+    folders = tuple(listing.empty_folders)
+    if history and stamps == known_stamps and (listing.omitted, folders) == _decode_rest(latest):
         return history[-1]
     previous = decode_snapshot(latest)
     files = {}
@@ -69,7 +71,7 @@ def _update(store: SnapshotStore, directory: str, latest: Mapping[str, Any]) -> 
             else:
                 listing.omit(path, UNREADABLE)
                 del stamps[path]
-        snapshot = Snapshot(files, listing.omitted)
+        snapshot = Snapshot(files, listing.omitted, folders)
         tree = latest.get("tree", "")
         if not history or snapshot != previous:
             commit, tree = store.write_commit(spool, snapshot, tree, previous.files)
@@ -107,6 +109,7 @@ def encode_snapshot(snapshot: Snapshot) -> dict[str, Any]:
     return {
         "files": json.dumps(snapshot.files),
         "omitted": snapshot.omitted,
+        "folders": snapshot.folders,
         "size_bytes": sum(version.size_bytes for version in snapshot.files.values()),
     }
 
@@ -115,8 +118,24 @@ def decode_snapshot(record: Mapping[str, Any]) -> Snapshot:
     """Return the snapshot in a record, or an empty one."""
     files = json.loads(record.get("files", "{}"))
     versions = map(FileVersion._make, files.values())
-    return Snapshot(dict(zip(files, versions, strict=True)), _decode_omitted(record))
+    return Snapshot(dict(zip(files, versions, strict=True)), *_decode_rest(record))
 
 
-def _decode_omitted(record: Mapping[str, Any]) -> dict[str, tuple[str, int]]:
-    return {path: (reason, stamp) for path, (reason, stamp) in record.get("omitted", {}).items()}
+def _decode_rest(record: Mapping[str, Any]) -> tuple[dict[str, tuple[str, int]], tuple[str, ...]]:
+    omitted = {path: (reason, stamp) for path, (reason, stamp) in record.get("omitted", {}).items()}
+    return omitted, tuple(record.get("folders", ()))
+
+
+def load_snapshot(store: SnapshotStore, commit: str) -> Snapshot:
+    """Return a snapshot that this machine has taken, or raise `SomaError`."""
+    latest = store.load_record("latest")
+    if latest.get("commits", [])[-1:] == [commit]:
+        return decode_snapshot(latest)
+    (content,) = store.read_objects([commit])
+    fields = json.loads(content.partition(b"\n\n")[2])
+    files = {
+        path: version._replace(mode=fields["modes"].get(path, version.mode))
+        for path, version in store.list_tree(commit)
+        if not stat.S_ISDIR(version.mode)
+    }
+    return Snapshot(files, *_decode_rest(fields))

@@ -21,7 +21,8 @@ MAX_PATH_CHARS = 1_000
 MAX_FILE_BYTES = 32 << 20
 MAX_TOTAL_BYTES = 512 << 20
 UNREADABLE = "unreadable"
-SET_ASIDE_SUFFIX = ".set-aside"
+# The entries beside a `HEAD` that can make git run a command.
+GIT_SETTINGS = ("config", "config.worktree", "commondir", "hooks")
 _PACKAGES = "installed packages"
 _PACKAGE_FOLDERS = frozenset(("node_modules", "site-packages", ".venv", ".tox"))
 # Programs rebuild these, so they are not even reported.
@@ -34,12 +35,14 @@ class Listing:
     Attributes:
         files: The status of each file and link that a snapshot can hold.
         omitted: The reason and the stamp of each other file, and of each directory that is skipped.
+        empty_folders: The directories that hold nothing but caches.
     """
 
     def __init__(self, directory: str) -> None:
         """List a directory, or raise `OSError` or `SomaError`."""
         self.files: dict[str, os.stat_result] = {}
         self.omitted: dict[str, tuple[str, int]] = {}
+        self.empty_folders: list[str] = []
         self._free_count = MAX_ENTRIES
         with open_tree(directory) as root:
             if self._add_directory(root, ""):
@@ -56,9 +59,11 @@ class Listing:
         if len(entries) > self._free_count:
             return f"over {MAX_ENTRIES:,} files in all"
         self._free_count -= len(entries)
+        if prefix and entries.keys() <= _CACHES:
+            self.empty_folders.append(prefix[:-1])
         subdirectories = []
         for name, entry in entries.items():
-            if name in _CACHES or name.endswith(SET_ASIDE_SUFFIX):
+            if name in _CACHES:
                 continue
             try:
                 status = entry.stat(follow_symlinks=False)

@@ -1,7 +1,7 @@
 """The git store of an agent's snapshots, in its identity directory or in a copy.
 
 A snapshot is a commit without a parent or a date, so equal content has an equal id, and any one
-can be dropped. Its message holds what a tree cannot: permissions, and the paths that were omitted.
+can be dropped. Its message holds what a tree cannot: permissions, empty folders and omissions.
 
 There are no refs, whose locks a kill would leave behind. Instead, each *record* is a JSON file that
 is replaced atomically, and garbage collection keeps the commits in its field `commits`.
@@ -19,13 +19,16 @@ import tempfile
 import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import cached_property
+from pathlib import Path
 from typing import IO, Any, Literal, NamedTuple, get_args
 
+from peer.agents.snapshots.scan import list_parents
 from peer.home import lock
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.platform.files import sync_folder
 from peer.platform.process_trees import NO_WINDOW
-from peer.platform.programs import find_program
+from peer.platform.programs import absolute_path_entries, find_program
 from soma_protocol.errors import SomaError
 
 STORE_FOLDER = "snapshots"
@@ -48,7 +51,7 @@ threads = 1
 windowMemory = 128m
 writeReverseIndex = false
 """
-RecordName = Literal["latest", "export", "retained", "turn", "undo"]
+RecordName = Literal["latest", "export", "retained", "turn", "source"]
 
 
 class GitError(SomaError):
@@ -64,17 +67,30 @@ class FileVersion(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The files of a directory by path, and the reason and stamp of each path that it omits."""
+    """The state of a directory.
+
+    Attributes:
+        files: Its files and links, by path.
+        omitted: The reason and the stamp of each path that is left out.
+        folders: Further directories, which may be empty.
+    """
 
     files: dict[str, FileVersion]
     omitted: dict[str, tuple[str, int]]
+    folders: tuple[str, ...] = ()
 
+    def omits(self, path: str) -> bool:
+        """Return whether the state of a path is unknown."""
+        return not self.omitted.keys().isdisjoint((path, *list_parents(path)))
 
-def require_git() -> str:
-    """Return the path of git, or raise `SomaError`."""
-    if git := find_program("git"):
-        return git
-    raise SomaError("git is not installed", "install it")
+    def list_differences(self, other: Snapshot) -> list[str]:
+        """Return the sorted paths of the files that are not the same in another snapshot."""
+        return sorted({path for path, _ in self.files.items() ^ other.files.items()})
+
+    def list_folders(self) -> set[str]:
+        """Return the paths of all directories."""
+        paths = (*self.files, *self.omitted, *self.folders)
+        return {parent for path in paths for parent in list_parents(path)}.union(self.folders)
 
 
 def hash_blob(content: bytes) -> str:
@@ -98,17 +114,38 @@ class SnapshotStore:
     def __init__(self, path: str) -> None:
         self.path = path
         self._packs = os.path.join(path, "objects", "pack")
+        self._records: dict[RecordName, dict[str, Any]] = {}
+
+    @cached_property
+    def _search_path(self) -> str:
+        """PATH without the agent's directory, where an engine could plant a `git`."""
+        directory = self.load_record("source").get("directory", self.path)
+        return os.pathsep.join(
+            entry
+            for entry in absolute_path_entries()
+            if not any(
+                Path(path).is_relative_to(directory) for path in (entry, os.path.realpath(entry))
+            )
+        )
+
+    def require_git(self) -> str:
+        """Return the path of git."""
+        if git := find_program("git", self._search_path):
+            return git
+        raise SomaError("git is not installed", "install it")
 
     def load_record(self, name: RecordName) -> dict[str, Any]:
         """Return the fields of a record, or none if it is missing or damaged."""
         path = os.path.join(self.path, f"{name}.json")
-        with suppress(FileNotFoundError, ValueError), open(path, "rb") as file:
-            return dict(json.load(file))
-        return {}
+        if name not in self._records:
+            with suppress(FileNotFoundError, ValueError), open(path, "rb") as file:
+                self._records[name] = json.load(file)
+        return self._records.get(name, {})
 
     def save_record(self, name: RecordName, fields: Mapping[str, object]) -> None:
         """Replace a record durably."""
         write_private(os.path.join(self.path, f"{name}.json"), json.dumps(fields).encode())
+        self._records[name] = dict(fields)
 
     def open_spool(self) -> IO[bytes]:
         """Return a private temporary file, for the input of git."""
@@ -117,10 +154,14 @@ class SnapshotStore:
     @contextmanager
     def stream_git(self, *arguments: str, data: bytes | IO[bytes] = b"") -> Iterator[IO[bytes]]:
         """Yield the output of a git command with the input `data`. The block must read all."""
-        kept_names = ("PATH", "SYSTEMROOT", "LD_LIBRARY_PATH", "DEVELOPER_DIR")
+        kept_names = ("SYSTEMROOT", "LD_LIBRARY_PATH", "DEVELOPER_DIR")
         environment = {name: os.environ[name] for name in kept_names if name in os.environ}
         environment |= {"GIT_DIR": ".", "HOME": self.path, "GIT_ALLOC_LIMIT": "256m"}
-        environment |= {"GIT_CONFIG_NOSYSTEM": "1", "GIT_ATTR_NOSYSTEM": "1"}
+        environment |= {
+            "GIT_CONFIG_NOSYSTEM": "1",
+            "GIT_ATTR_NOSYSTEM": "1",
+            "PATH": self._search_path,
+        }
         with self.open_spool() as source, self.open_spool() as errors:
             if isinstance(data, bytes):
                 source.write(data)
@@ -128,7 +169,7 @@ class SnapshotStore:
             data.flush()
             os.lseek(data.fileno(), 0, os.SEEK_SET)
             with subprocess.Popen(
-                [require_git(), "--literal-pathspecs", *arguments],
+                [self.require_git(), "--literal-pathspecs", *arguments],
                 stdin=data,
                 stdout=subprocess.PIPE,
                 stderr=errors,
@@ -179,7 +220,8 @@ class SnapshotStore:
         """
         files = snapshot.files
         modes = {path: mode for path, (mode, _, _) in files.items() if mode != _get_git_mode(mode)}
-        message = json.dumps({"modes": modes, "omitted": snapshot.omitted}, sort_keys=True).encode()
+        fields = {"modes": modes, "omitted": snapshot.omitted, "folders": snapshot.folders}
+        message = json.dumps(fields, sort_keys=True).encode()
         spool.write(b"commit refs/new\nmark :1\ncommitter peer <> 0 +0000\n")
         spool.write(b"data %d\n%b\n" % (len(message), message))
         if base_files:
@@ -212,6 +254,22 @@ class SnapshotStore:
         """Return the ids that name stored commits."""
         output = self.run_git("cat-file", "--batch-check", data="\n".join(ids).encode())
         return re.findall(r"(?m)^(\w+) commit ", output.decode())
+
+    def has_commits(self, ids: Collection[str]) -> bool:
+        """Return whether all of some commits are stored."""
+        return self.select_commits(ids) == list(ids)
+
+    def merge_texts(self, present: bytes, base: bytes, target: bytes) -> bytes | None:
+        """Return the three-way merge of texts, or None if they conflict or are binary."""
+        paths = [os.path.join(self.path, f"tmp-{name}") for name in ("present", "base", "target")]
+        try:
+            for path, content in zip(paths, (present, base, target), strict=True):
+                Path(path).write_bytes(content)
+            return self.run_git("merge-file", "-p", *paths)
+        except GitError:
+            return None
+        finally:
+            self.delete_files(paths)
 
     def list_tree(self, commit: str, *paths: str) -> Iterator[tuple[str, FileVersion]]:
         """Yield all files and directories of a commit, or those that lead to some paths."""

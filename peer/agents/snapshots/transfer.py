@@ -27,12 +27,12 @@ from peer.agents.snapshots.store import (
     SnapshotStore,
     has_record,
     open_store,
-    require_git,
 )
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secrets import SecretDetector, is_environment_file
+from peer.home.storage import state_keys
 from peer.platform.files import sync_folder
 from peer.platform.untrusted_trees import open_parent
 from soma_protocol.errors import RuleError, SomaError
@@ -67,12 +67,13 @@ def export_files(agent: LocalPeer, max_bytes: int, *, rescan: bool) -> FileExpor
             to be checked.
     """
     assert agent.folder is not None
-    require_git()
     directory = load_agent_config(agent.home).directory
     with open_store(agent.folder) as store:
         is_due = rescan or not has_record(agent.folder, "latest")
-        if is_due and not has_record(agent.folder, "turn"):
+        is_undoing = agent.home.state.has(state_keys.AGENT_UNFINISHED_UNDO)
+        if is_due and not (is_undoing or has_record(agent.folder, "turn")):
             take_snapshot(store, directory)
+        store.require_git()
         if not (latest := store.load_record("latest")):
             raise SomaError(f"{agent.name} has no snapshot yet", "wait until its turn has ended")
         export = store.load_record("export")
@@ -165,11 +166,16 @@ def pack_files(folder: str, commit: str, base: str) -> bytes:
     revisions = f"{_check_id(commit)}\n" + (f"^{_check_id(base)}\n" if base else "")
     # With `--shallow`, git computes deltas against a commit that is no ancestor.
     options = ("-q", "--revs", "--thin", "--shallow", "--delta-base-offset", "--stdout")
-    with (
-        open_store(folder) as store,
-        store.stream_git("pack-objects", *options, data=revisions.encode()) as pack,
-    ):
-        return pack.read()
+    try:
+        with (
+            open_store(folder) as store,
+            store.stream_git("pack-objects", *options, data=revisions.encode()) as pack,
+        ):
+            return pack.read()
+    except GitError:
+        if not base:
+            raise
+    return pack_files(folder, commit, "")  # The user may have deleted the store that had `base`.
 
 
 def unpack_files(folder: str, pack: bytes, commit: str) -> None:

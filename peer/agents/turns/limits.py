@@ -101,6 +101,8 @@ def find_obstacle(peer: LocalPeer) -> str:
         return PAUSED_BY_USER
     if not os.path.isdir(config.directory):
         return f"its directory {config.directory} is missing; it continues when that is back"
+    if state.has(state_keys.AGENT_UNFINISHED_UNDO):
+        return f"an undo is unfinished; wait, or run `peer agent undo {peer.name}` again"
     if state.get(state_keys.AGENT_RETRY_AT) > peer.clock.wall_ms():
         return _describe_outage(peer)
     if reason := _find_exhausted_charter_budget(peer):

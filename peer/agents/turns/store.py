@@ -90,6 +90,7 @@ class TurnRecord(NamedTuple):
         engine: The engine that ran last, followed by a space and the model if that is known.
         micro_usd: The cost in millionths of a dollar.
         sessions: A JSON object with the ID and total usage of each of its engines' conversations.
+        changes: Its `TurnChanges` as JSON, or "" if it has changed no file.
     """
 
     id: int
@@ -110,6 +111,7 @@ class TurnRecord(NamedTuple):
     micro_usd: int = 0
     sessions: str = "{}"
     is_suspended: bool = False
+    changes: str = ""
 
 
 _SELECT_CAUSE = f"SELECT {', '.join(Cause._fields)} FROM turn_cause"
@@ -258,6 +260,15 @@ class TurnStore(Store):
         """Return the turns that began after a wall-clock time, oldest first."""
         rows = self._db.read(f"{_SELECT_TURN} WHERE started_at > ? ORDER BY started_at", since_ms)
         return [TurnRecord(*row) for row in rows]
+
+    def list_changing_turns(self, first_id: int, limit: int) -> list[TurnRecord]:
+        """Return up to `limit` turns from an id on that may have changed files, newest first."""
+        sql = f"{_SELECT_TURN} WHERE id >= ? AND changes <> '' ORDER BY id DESC LIMIT ?"
+        return [TurnRecord(*row) for row in self._db.read(sql, first_id, limit)]
+
+    def get_last_successful_id(self) -> int:
+        """Return the id of the newest turn that has succeeded, or 0."""
+        return self._db.read_int("SELECT max(id) FROM turn WHERE outcome = 'done'")
 
     def get_last_turn(self) -> TurnRecord | None:
         """Return the newest turn, or None."""

@@ -21,7 +21,7 @@ class EngineTurnHooks(TurnHooks):
             delete_finished_conversations(peer)
 
     def clean_up(self, peer: LocalPeer) -> None:
-        """Put away the turn's conversation, remove the placeholders and restore replaced links."""
+        """Put away the turn's conversation, and make its directory safe to use again."""
         from peer.extensions.engines.turns.conversations import collect_outside_files
         from peer.extensions.engines.turns.protection import restore_directory
 

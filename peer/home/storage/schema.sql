@@ -534,7 +534,8 @@ CREATE TABLE turn (
     tokens          INTEGER NOT NULL DEFAULT 0,
     micro_usd       INTEGER NOT NULL DEFAULT 0,
     sessions        TEXT NOT NULL DEFAULT '{}',
-    is_suspended    INTEGER NOT NULL DEFAULT 0
+    is_suspended    INTEGER NOT NULL DEFAULT 0,
+    changes         TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX turn_started ON turn (started_at);
 

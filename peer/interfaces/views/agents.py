@@ -60,10 +60,7 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             text = f"the copies of {name} are not up to date"
             remedy = f"see the cause with `peer agent show {name}`"
             items.append(make_action_item(peer, "stale_copy", name, text, remedy, severity="warn"))
-        if agent.pending_edit:
-            text = f"{name}'s agent.toml has an edit that is not in effect"
-            remedy = f"review and apply it with `peer agent add {name}`"
-            items.append(make_action_item(peer, "agent_edit", name, text, remedy, severity="warn"))
+        items += _list_file_items(peer, agent)
         yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
 
 
@@ -104,3 +101,19 @@ def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterat
 def _suggest_command(agent: AgentSummary, verb: str) -> str:
     place = "" if agent.is_local else f"on {agent.machine}, "
     return f"{place}see `peer agent {verb} {agent.name}`"
+
+
+def _list_file_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionItem]:
+    name = agent.name
+    if agent.pending_edit:
+        text = f"{name}'s agent.toml has an edit that is not in effect"
+        remedy = f"review and apply it with `peer agent add {name}`"
+        yield make_action_item(peer, "agent_edit", name, text, remedy, severity="warn")
+    if agent.snapshot_error:
+        problem, _, remedy = agent.snapshot_error.rpartition("; ")
+        text = f"{name}'s last turn cannot be undone: {problem}"
+        yield make_action_item(peer, "snapshot", name, text, remedy, severity="warn")
+    if agent.set_aside_turn:
+        text = f"{name} wrote files that could run by themselves, which were set aside"
+        remedy = f"see them with `peer agent log {name} {agent.set_aside_turn}`"
+        yield make_action_item(peer, "set_aside", name, text, remedy, severity="warn")

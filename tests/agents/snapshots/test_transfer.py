@@ -130,6 +130,7 @@ def test_forged_and_incomplete_packs_are_refused_and_leave_nothing(
         write_files(mirror.directory, {name: name})
         mirror.update()
     complete = transfer.pack_files(mirror.folder, mirror.commit, "")
+    assert transfer.pack_files(mirror.folder, mirror.commit, "1" * 40) == complete
     packs += [(pack, mirror.commit) for pack in (mirror.pack, complete[:-9], b"")]
     for pack, commit in [*packs, (complete, "--all"), (complete, "1" * 40)]:
         with pytest.raises(RuleError):

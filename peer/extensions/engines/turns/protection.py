@@ -2,7 +2,8 @@
 
 A sandbox protects a path by mounting it read-only, which needs a file or a directory there. A
 missing one therefore gets an empty placeholder for the duration of the turn. A symbolic link cannot
-be mounted, so its target is protected, and the link is put back if it was replaced.
+be mounted, so its target is protected, and the link is put back if it was replaced. The files that
+would run from any other path are set aside afterwards; see `self_running`.
 
 Placeholders and links are recorded first, outside the directory. After a kill, the next tick undoes
 them before anything reads the directory.
@@ -14,15 +15,22 @@ import glob
 import json
 import os
 import stat
-import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
 from peer.agents.definition.directory import CHECKLIST_FILE, DEFINITION_FILE
+from peer.agents.snapshots.tracking import report_set_aside
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.engines.turns.self_running import (
+    Baseline,
+    record_baseline,
+    set_aside,
+    set_aside_new_files,
+)
 from peer.extensions.engines.turns.workspace import list_skill_directories
 from peer.home.storage.paths import write_private
 
@@ -70,7 +78,8 @@ def protect_directory(folder: str, directory: str, sources: Iterable[str]) -> It
     pinned = sorted(path for path in parents - {directory} if has_prefix(path, [directory]))
     missing = [path for path in (*pinned, *read_only) if not os.path.lexists(path)]
     dot_files = {parent: _list_dot_files(parent) for parent in (directory, *pinned, *read_only)}
-    record = json.dumps([missing, dot_files, links])
+    baseline = record_baseline(directory, [os.path.relpath(path, directory) for path in read_only])
+    record = json.dumps([missing, dot_files, links, directory, baseline])
     write_private(os.path.join(folder, _RECORD_FILE), record.encode())
     try:
         for path in (*pinned, *read_only):
@@ -111,7 +120,7 @@ def _resolve_links(directory: str, name: str, links: dict[str, str]) -> str:
 
 
 def restore_directory(folder: str) -> None:
-    """Remove the placeholders of an agent's last turn, and put back the links that it replaced.
+    """After a turn, set aside the files that would run, remove placeholders and put back links.
 
     A placeholder that the user has filled stays. No process of the turn may be running.
 
@@ -119,12 +128,15 @@ def restore_directory(folder: str) -> None:
         folder: The agent's identity directory.
 
     Raises:
-        OSError: A link cannot be put back. The record is then kept for another attempt.
+        OSError: One of these has failed. The record is then kept for another attempt.
     """
     record = Path(folder, _RECORD_FILE)
     if not record.exists():
         return
-    missing, dot_files, links = json.loads(record.read_bytes())
+    missing, dot_files, links, directory, baseline = json.loads(record.read_bytes())
+    report = partial(report_set_aside, folder)
+    if os.path.isdir(directory) and not os.path.islink(directory):
+        set_aside_new_files(directory, Baseline(*baseline), report)
     # A program's own sandbox adds read-only placeholders, and may leave them behind too.
     for parent, earlier in dot_files.items():
         for path in set(_list_dot_files(parent)) - set(earlier):
@@ -134,9 +146,9 @@ def restore_directory(folder: str) -> None:
     for path in filter(_has_real_parent, links):
         if os.path.islink(path) and os.readlink(path) == links[path]:
             continue
-        if os.path.lexists(path):  # It is kept, because the user may have written it.
-            rejected = tempfile.mkdtemp(prefix="rejected-", dir=os.path.dirname(path))
-            os.rename(path, os.path.join(rejected, f"{os.path.basename(path)}.rejected"))
+        if os.path.lexists(path):
+            report([os.path.relpath(path, directory)])
+            set_aside(directory, os.path.relpath(path, directory))
         os.symlink(links[path], path)
     record.unlink()
 

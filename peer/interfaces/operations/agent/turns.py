@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
@@ -18,6 +19,7 @@ from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_ha
 from peer.agents.routines.status import find_agent_problem
 from peer.agents.runner import launcher
 from peer.agents.runner.lifecycle import Cancellation, cancel_turn
+from peer.agents.snapshots.changes import format_change
 from peer.agents.status import (
     TurnSummary,
     list_agent_turns,
@@ -40,6 +42,7 @@ from peer.service.tick.agents import tick_agent
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import SomaError, UsageError
 
+_MAX_SHOWN_FILES = 10
 _STOP_ATTEMPTS = 300
 _STOP_POLL_MS = 100
 _WIDTH = 76  # Of a line after its indentation.
@@ -58,9 +61,9 @@ def show_log(
 ) -> Result[Sequence[TurnSummary] | Row]:
     """Show what an agent has done in its turns.
 
-    Each turn has its causes, the actions in its journal and its final text. With the number of a
-    TURN, show its briefing and its output. Your other machines show their copy of the log, with
-    a TURN's messages instead.
+    Each turn has its causes, the actions in its journal, its changed files and its final text.
+    With the number of a TURN, show its briefing, its output and its diff. Your other machines show
+    their copy of the log, with a TURN's messages instead.
 
     Args:
         limit: Number of turns to list.
@@ -284,6 +287,7 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
             yield f"  {'continues' if turn.is_continuation else 'repeats'} turn {turn.first_turn}"
         yield from (f"  {output.sanitize_line(cause['text'])}" for cause in turn.causes)
         yield from (_format_journal_row(turn, action) for action in turn.actions)
+        yield from _wrap(_list_changes(turn))
         if turn.error:
             yield f"  error: {output.sanitize_line(turn.error)}"
         if turn.summary:
@@ -292,6 +296,21 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
         yield output.dim(f"for a turn's details: peer agent log {name} {turns[-1].id}")
     else:
         yield f'No turns yet; start one with `peer send {name} "Hello" --wait answer`'
+
+
+def _list_changes(turn: TurnSummary) -> Iterator[str]:
+    yield from map(format_change, turn.files[:_MAX_SHOWN_FILES])
+    if turn.file_count > _MAX_SHOWN_FILES:
+        yield f"and {format_count(turn.file_count - _MAX_SHOWN_FILES, 'more file')}"
+    if turn.is_undone:
+        yield "you have undone its changes to files"
+    if turn.snapshot_error:
+        yield f"no snapshot: {turn.snapshot_error}"
+
+
+def _wrap(texts: Iterable[str]) -> Iterator[str]:
+    for text in map(output.sanitize_line, texts):
+        yield from textwrap.wrap(text, _WIDTH, initial_indent="  ", subsequent_indent="    ")
 
 
 def _format_journal_row(turn: TurnSummary, action: JournalAction) -> str:
@@ -308,3 +327,7 @@ def _format_files(files: Row) -> Iterator[str]:
     for title, text in (("Briefing", files["briefing"]), ("Output", files["log"])):
         yield output.bold(title)
         yield from format_quoted_text(text.strip() or "(none)")
+    if files["files"] or files["diff"]:
+        yield output.bold("Changed files")
+        yield from _wrap(map(format_change, files["files"]))
+        yield from format_quoted_text(files["diff"].rstrip("\n") or "(no text has changed)")

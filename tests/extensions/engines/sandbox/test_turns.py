@@ -84,8 +84,9 @@ def test_server_without_tools_may_answer_in_plain_text_even_after_finish(
 
 
 def test_command_engine_answers_and_its_killed_turn_leaves_nothing(clerk: EngineAgent) -> None:
-    """CONFINE-1."""
+    """CONFINE-1, SNAPSHOT-1, SNAPSHOT-7."""
     script = """#!/bin/sh
+    echo 'ref: refs/heads/main' > data/HEAD
     [ -e seen ] || { touch seen; rm CLAUDE.md; sleep 600; }
     echo "$1" | grep -o FOXTROT"""
     clerk.run(
@@ -98,6 +99,18 @@ def test_command_engine_answers_and_its_killed_turn_leaves_nothing(clerk: Engine
     assert clerk.snapshot() == expected
     clerk.run("agent", "resume", NAME)
     assert clerk.wait_for_turn(1)["outcome"] == "done"
+    assert clerk.snapshot() == expected
+    assert [
+        {row["path"]: row["change"] for row in turn["files"]} for turn in clerk.list_turns()
+    ] == [
+        {"data/HEAD": "set_aside", "data/HEAD.set-aside": "added", "seen": "added"},
+        {"data/HEAD": "set_aside", "data/HEAD.2.set-aside": "added"},
+    ]
+    assert "data/HEAD" in clerk.run("agent", "log", NAME, "2")["briefing"]
+    assert "set_aside" in [item["kind"] for item in clerk.run("status")["action_items"]]
+    for _ in range(2):
+        clerk.run("agent", "undo", NAME, "--yes")
+        assert clerk.snapshot() == expected
     assert clerk.read_inbox() == {"answer": "FOXTROT"}
 
 

@@ -1,0 +1,328 @@
+"""Take back a turn's changes to files, and keep the later ones (SNAPSHOT-3, SNAPSHOT-4).
+
+1. The directory is merged with the reverse of the turn, which yields a planned snapshot.
+2. One transaction checks that no turn runs, and sets `AGENT_UNFINISHED_UNDO`, which prevents turns.
+3. The files are replaced one at a time.
+4. One transaction records the undo and clears that key.
+
+After a kill or an error between 2 and 4, the files are put back, so an undo happens entirely or not
+at all. For a turn that is undone, the same steps reverse its undo.
+"""
+
+from __future__ import annotations
+
+import json
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import IO, NamedTuple
+
+from peer.agents.definition.config import load_agent_config
+from peer.agents.journal.descriptions import JournalAction, describe_actions
+from peer.agents.journal.store import CANCELLATION, JournalStore
+from peer.agents.snapshots.capture import load_snapshot, take_snapshot
+from peer.agents.snapshots.changes import FileChange, load_changes, load_undos, save_changes
+from peer.agents.snapshots.scan import (
+    GIT_SETTINGS,
+    MAX_FILE_BYTES,
+    fold_name,
+    format_path,
+    list_parents,
+)
+from peer.agents.snapshots.store import (
+    FileVersion,
+    Snapshot,
+    SnapshotStore,
+    add_blob,
+    hash_blob,
+    open_store,
+)
+from peer.agents.snapshots.tracking import compare_snapshots
+from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.platform.untrusted_trees import PARTIAL_FILE, OpenDirectory, open_parent
+from soma_protocol.errors import NotFoundError, SomaError
+
+_MAX_REMEMBERED_UNDOS = 20
+_MAX_NAMED_CONFLICTS = 10
+
+
+class UndoPlan(NamedTuple):
+    """The effects of an undo.
+
+    Attributes:
+        turn: The id of the turn.
+        is_redo: Whether it takes back the turn's undo.
+        files: The changes that it makes.
+        not_saved: The files that the turn has changed, and that its snapshots do not hold.
+        skipped: The other paths that they do not hold, in which a change may have gone unnoticed.
+        actions: The turn's messages, calls and other actions, which stand.
+    """
+
+    turn: int
+    is_redo: bool
+    files: Sequence[FileChange]
+    not_saved: Sequence[FileChange]
+    skipped: Sequence[str]
+    actions: Sequence[JournalAction]
+
+
+def plan_undo(agent: LocalPeer, turn_id: int | None) -> UndoPlan:
+    """Return the effects of undoing a turn, or with None, the last turn or undo that changed files.
+
+    Raises:
+        NotFoundError: There is no such turn, no snapshot of it, or nothing to take back.
+        SomaError: A turn is running, later changes conflict, or git fails.
+    """
+    assert agent.folder is not None
+    with open_store(agent.folder) as store, store.open_spool() as spool:
+        return _plan(agent, store, spool, turn_id)[0]
+
+
+def apply_undo(agent: LocalPeer, confirmed: UndoPlan) -> None:
+    """Carry out a plan. Raises like `plan_undo`, and `SomaError` if the plan is out of date."""
+    assert agent.folder is not None
+    home = agent.home
+    with open_store(agent.folder) as store, store.open_spool() as spool:
+        newest_id = home[TurnStore].list_turns(1)[0].id
+        plan, current, planned = _plan(agent, store, spool, confirmed.turn)
+        if (plan.is_redo, plan.files) != (confirmed.is_redo, confirmed.files):
+            raise SomaError("the files have just changed, so nothing was undone", "try again")
+        latest = store.load_record("latest")
+        *history, before = latest["commits"]
+        after, _ = store.write_commit(spool, planned, latest["tree"], current.files)
+        store.save_record("latest", latest | {"commits": [*history, after, before]})
+        directory = load_agent_config(home).directory
+        with home.transaction():
+            _refuse_running_turn(agent)
+            home.state.put(state_keys.AGENT_UNFINISHED_UNDO, json.dumps([directory, before, after]))
+        try:
+            _change_files(store, directory, current, planned)
+            take_snapshot(store, directory)
+        except (OSError, SomaError):
+            _roll_back(agent, store)
+            raise
+        with home.transaction():
+            changes = load_changes(_select_turn(agent, plan.turn))
+            changes = changes._replace(undo_commits=(before, after), is_undone=not plan.is_redo)
+            save_changes(home, plan.turn, changes)
+            undos = [entry for entry in load_undos(home).items() if entry[0] != plan.turn]
+            undos = [*undos, (plan.turn, newest_id)][-_MAX_REMEMBERED_UNDOS:]
+            home.state.put(state_keys.AGENT_UNDOS, json.dumps(undos))
+            home.state.delete(state_keys.AGENT_UNFINISHED_UNDO)
+
+
+def recover_undo(agent: LocalPeer) -> None:
+    """Put back the files of an undo whose process has died, or raise `SomaError`."""
+    assert agent.folder is not None
+    with open_store(agent.folder) as store:
+        _roll_back(agent, store)
+
+
+def _roll_back(agent: LocalPeer, store: SnapshotStore) -> None:
+    with agent.home.transaction(durable=False):  # The holder of the lock may just have finished.
+        unfinished = agent.home.state.get(state_keys.AGENT_UNFINISHED_UNDO)
+    if not unfinished:
+        return
+    directory, *commits = json.loads(unfinished)
+    if directory == load_agent_config(agent.home).directory and store.has_commits(commits):
+        before, planned = (load_snapshot(store, commit) for commit in commits)
+        current = load_snapshot(store, take_snapshot(store, directory))
+        versions = {}
+        for path in before.list_differences(planned):
+            with suppress(OSError), open_parent(directory, path) as (parent, _):
+                parent.remove(PARTIAL_FILE)
+            if current.files.get(path) == planned.files.get(path) and not current.omits(path):
+                versions[path] = before.files.get(path)
+        _change_files(store, directory, current, _revise(current, versions, planned, before))
+        take_snapshot(store, directory)
+    with agent.home.transaction():
+        agent.home.state.delete(state_keys.AGENT_UNFINISHED_UNDO)
+
+
+def _refuse_running_turn(agent: LocalPeer) -> None:
+    if turn := agent.home[TurnStore].get_running_turn():
+        raise SomaError(
+            f"turn {turn.id} of {agent.name} is running, so nothing was undone",
+            f"wait for it, or stop it with `peer agent pause {agent.name}`",
+        )
+
+
+def _select_turn(agent: LocalPeer, turn_id: int | None) -> TurnRecord:
+    turns = agent.home[TurnStore]
+    remedy = f"see `peer agent log {agent.name}`, and choose a turn with --turn"
+    if turn_id is None:
+        undone_id, newest_id = [(0, 0), *load_undos(agent.home).items()][-1]
+        later = turns.list_changing_turns(newest_id + 1, 1)
+        if not (turn_id := later[0].id if later else undone_id):
+            raise NotFoundError(f"no turn of {agent.name} has changed a file")
+    if (turn := turns.find_turn(turn_id)) is None:
+        raise NotFoundError(f"{agent.name} has no turn {turn_id}", remedy)
+    changes = load_changes(turn)
+    if changes.error:
+        raise NotFoundError(f"turn {turn_id} has no snapshot ({changes.error})", remedy)
+    if not changes.commits:
+        raise NotFoundError(f"turn {turn_id} has changed no file that snapshots hold", remedy)
+    return turn
+
+
+def _plan(
+    agent: LocalPeer, store: SnapshotStore, spool: IO[bytes], turn_id: int | None
+) -> tuple[UndoPlan, Snapshot, Snapshot]:
+    """Return a plan with the present and the planned snapshot, and spool the merged contents."""
+    _refuse_running_turn(agent)
+    _roll_back(agent, store)
+    turn = _select_turn(agent, turn_id)
+    changes = load_changes(turn)
+    commits = changes.undo_commits if changes.is_undone else changes.commits
+    remedy = f"see `peer agent log {agent.name} {turn.id}`"
+    if not store.has_commits(commits):
+        raise NotFoundError(
+            f"the snapshots of turn {turn.id} have expired, or were taken on another machine",
+            f"{remedy}, and change the files by hand",
+        )
+    before, after = (load_snapshot(store, commit) for commit in commits)
+    current = load_snapshot(store, take_snapshot(store, load_agent_config(agent.home).directory))
+    planned, conflicts = _merge_snapshots(store, spool, current, after, before)
+    if conflicts:
+        names = ", ".join(map(format_path, conflicts[:_MAX_NAMED_CONFLICTS]))
+        names += " and others" if len(conflicts) > _MAX_NAMED_CONFLICTS else ""
+        raise SomaError(
+            f"nothing was undone, because later changes conflict with turn {turn.id} in {names}",
+            f"undo the later turns first, or {remedy} and change the files by hand",
+        )
+    files = list(compare_snapshots(current, planned))
+    if not files:
+        raise NotFoundError(
+            f"the changes of turn {turn.id} are already gone, or were not saved", remedy
+        )
+    restored = {file.path for file in files}
+    changed = compare_snapshots(before, after)
+    not_saved = [file for file in changed if file.reason and file.path not in restored]
+    skipped = sorted(
+        format_path(path) for path, _ in before.omitted.items() & after.omitted.items()
+    )
+    actions = [] if changes.is_undone else _list_actions(agent, turn)
+    return (
+        UndoPlan(turn.id, changes.is_undone, files, not_saved, skipped, actions),
+        current,
+        planned,
+    )
+
+
+def _list_actions(agent: LocalPeer, turn: TurnRecord) -> list[JournalAction]:
+    # An engine's own tools mostly act on the files.
+    entries = (
+        entry
+        for entry in agent.home[JournalStore].list_entries(turn.journal_id)
+        if turn.id in (entry.turn_id, entry.last_turn_id)
+        if entry.kind not in (CANCELLATION, "tool_call")
+    )
+    return list(describe_actions(agent, entries))
+
+
+def _merge_snapshots(
+    store: SnapshotStore, spool: IO[bytes], current: Snapshot, base: Snapshot, target: Snapshot
+) -> tuple[Snapshot, list[str]]:
+    """Apply the change from `base` to `target` to `current`. Also return the conflicts."""
+    versions: dict[str, FileVersion | None] = {}
+    conflicts = set()
+    for path in base.list_differences(target):
+        present, old, new = (snapshot.files.get(path) for snapshot in (current, base, target))
+        if target.omits(path) or (base.omits(path) and current.omits(path)):
+            continue
+        if current.omits(path):
+            conflicts.add(path)
+        elif present in (old, new):
+            versions[path] = new
+        elif present and old and new and (merged := _merge_file(store, spool, present, old, new)):
+            versions[path] = merged
+        else:
+            conflicts.add(path)
+    planned = _revise(current, versions, base, target)
+    conflicts |= planned.list_folders() & planned.files.keys()
+    conflicts.update(_list_new_repositories(current, planned, target))
+    return planned, sorted(conflicts)
+
+
+def _list_new_repositories(current: Snapshot, planned: Snapshot, target: Snapshot) -> Iterator[str]:
+    """Yield each changed part of a git repository that would be in a state that no turn has left.
+
+    Files that were harmless apart could otherwise combine into a repository that runs a command.
+    """
+    folded = set(map(fold_name, planned.files))
+    later = [*planned.list_differences(target), *planned.omitted]
+    for path in filter(planned.files.__contains__, planned.list_differences(current)):
+        for part in (path, *list_parents(path)):
+            parent, slash, name = part.rpartition("/")
+            is_git_file = fold_name(name) in ("head", *GIT_SETTINGS)
+            if (
+                is_git_file
+                and fold_name(f"{parent}{slash}HEAD") in folded
+                and any(other.startswith(parent + slash) for other in later)
+            ):
+                yield path
+
+
+def _revise(
+    current: Snapshot, versions: dict[str, FileVersion | None], base: Snapshot, target: Snapshot
+) -> Snapshot:
+    """Replace or delete files, and add and remove directories as from `base` to `target`."""
+    files = {path: version for path, version in (current.files | versions).items() if version}
+    old, new = base.list_folders(), target.list_folders()
+    added = {path for path in new - old if not current.omits(path)}
+    return Snapshot(
+        files, current.omitted, tuple(sorted((current.list_folders() - (old - new)) | added))
+    )
+
+
+def _merge_file(
+    store: SnapshotStore, spool: IO[bytes], *versions: FileVersion
+) -> FileVersion | None:
+    """Merge the present, the base and the target version of a file. Return None for a conflict."""
+    if not all(stat.S_ISREG(version.mode) for version in versions):
+        return None
+    present, base, target = store.read_objects([version.blob for version in versions])
+    is_appended = present.startswith(base) and base.startswith(target) and b"\0" not in present
+    merged: bytes | None
+    if base in (present, target):
+        merged = target if base == present else present
+    elif is_appended and base.endswith(b"\n") and target[-1:] in b"\n":
+        merged = target + present[len(base) :]  # Notes grow so, and git would see a conflict.
+    else:
+        merged = store.merge_texts(present, base, target)
+    if merged is None or len(merged) > MAX_FILE_BYTES:
+        return None
+    add_blob(spool, merged)
+    present_mode, base_mode, target_mode = (version.mode for version in versions)
+    mode = target_mode if present_mode == base_mode else present_mode
+    return FileVersion(mode, hash_blob(merged), len(merged))
+
+
+def _change_files(store: SnapshotStore, directory: str, old: Snapshot, new: Snapshot) -> None:
+    """Take a directory from one snapshot to another, or raise `OSError` or `SomaError`."""
+    for path in sorted(old.files.keys() - new.files.keys()):
+        with open_parent(directory, path) as (parent, name):
+            _check_unchanged(parent, name, old.files[path])
+            parent.remove(name)
+    old_folders, new_folders = old.list_folders(), new.list_folders()
+    for path in sorted(old_folders - new_folders, reverse=True):
+        with suppress(OSError), open_parent(directory, path) as (parent, name):  # It has a cache.
+            parent.remove(name)
+    for path in new_folders - old_folders:
+        with open_parent(directory, f"{path}/", creates=True):
+            pass
+    paths = [path for path in old.list_differences(new) if path in new.files]
+    contents = store.read_objects([new.files[path].blob for path in paths])
+    for path, content in zip(paths, contents, strict=True):
+        with open_parent(directory, path) as (parent, name):
+            _check_unchanged(parent, name, old.files.get(path))
+            parent.write(name, content, new.files[path].mode)
+
+
+def _check_unchanged(parent: OpenDirectory, name: str, expected: FileVersion | None) -> None:
+    """Raise `SomaError` rather than destroy content that no snapshot holds."""
+    blob = hash_blob(parent.read(name, MAX_FILE_BYTES)) if parent.find_status(name) else None
+    if blob != (expected.blob if expected else None):
+        raise SomaError(f"{format_path(name)} has changed during the undo", "try again")

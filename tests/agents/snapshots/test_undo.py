@@ -1,0 +1,222 @@
+"""The changed files in an agent's log, and `peer agent undo`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer import Peer, Turn
+from peer.agents.snapshots import scan, tracking, undo
+from peer.agents.turn import run_turn_in_process
+from peer.home.agent_programs import PROGRAM_MARKERS
+from peer.platform.untrusted_trees import OpenDirectory
+from soma_protocol.errors import SomaError
+from tests.support import homes
+from tests.support.agent_machines import Machine, create_laptop
+from tests.support.file_trees import read_files, write_files
+
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
+
+
+class Killed(BaseException):
+    """Stands for the death of the process."""
+
+
+class Clerk:
+    """An agent whose turns run in this process, between real snapshots."""
+
+    def __init__(self, laptop: Machine) -> None:
+        self.laptop = laptop
+        self.directory = laptop.base / "clerk"
+        self.notices: list[tuple[int, str]] = []
+        laptop.add_agent("clerk")
+
+    def take_turn(
+        self, files: Mapping[str, str | None], action: Callable[[], object] = lambda: None
+    ) -> Any:
+        def work(turn: Turn) -> str:
+            self.notices = [(row.turn, row.event) for row in turn.briefing.file_notices]
+            tracking.begin_tracking(agent, homes.list_turns(agent)[-1].id, str(self.directory))
+            action()
+            write_files(self.directory, files)
+            tracking.finish_tracking(agent)
+            return "Tidied."
+
+        self.laptop("send", "clerk", "Tidy up.", "--kind", "question")
+        self.laptop("tick")
+        with self.laptop.open("clerk") as agent:
+            run_turn_in_process(agent, work, Peer.from_local)
+        turn = self.log()[-1]
+        assert turn["outcome"] == "done", turn["error"]
+        return turn
+
+    def log(self, *arguments: str) -> Any:
+        return self.laptop("agent", "log", "clerk", *arguments, "--json").json
+
+    def undo(self, *options: str, code: int = 0) -> Any:
+        result = self.laptop("agent", "undo", "clerk", "--yes", "--json", *options, code=code)
+        return None if code else result.json
+
+    def read(self) -> dict[str, object]:
+        texts = read_files(self.directory)
+        paths = {str(path.relative_to(self.directory)): path for path in self.directory.rglob("*")}
+        return {name: (path.lstat().st_mode, texts.get(name)) for name, path in paths.items()}
+
+
+@pytest.fixture
+def clerk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Clerk:
+    # Commands run in this process, so that no tick starts a turn.
+    monkeypatch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
+    return Clerk(create_laptop(tmp_path, monkeypatch))
+
+
+def test_turn_is_shown_undone_and_redone_exactly(clerk: Clerk, tmp_path: Path) -> None:
+    """SNAPSHOT-1, SNAPSHOT-3."""
+    directory = clerk.directory
+    write_files(directory, {"prices": "14\n", "private": "p", "old/a": "a"})
+    (directory / "private").chmod(0o600)
+    (directory / "inbox").mkdir()
+    before = clerk.read()
+    clerk.undo(code=3)
+
+    def rearrange() -> None:
+        shutil.rmtree(directory / "old")
+        (directory / "old").symlink_to(tmp_path)
+        status = (directory / "prices").stat()
+        (directory / "prices").write_text("15\n")
+        os.utime(directory / "prices", ns=(status.st_atime_ns, status.st_mtime_ns))
+
+    turn = clerk.take_turn({"private": None, "private/b/c": "c", "inbox/\x1b\udcff": ""}, rearrange)
+    after = clerk.read()
+    assert {file["path"]: file["change"] for file in turn["files"]} == {
+        **dict.fromkeys((r"inbox/\x1b\xff", "old", "private/b/c"), "added"),
+        **dict.fromkeys(("old/a", "private"), "deleted"),
+        "prices": "modified",
+    }
+    assert "-14\n+15\n" in clerk.log("1")["diff"]
+    assert clerk.take_turn({})["files"] == []
+    clerk.laptop("agent", "undo", "clerk", code=6)
+    clerk.laptop("agent", "undo", "clerk", "--yes", env={min(PROGRAM_MARKERS): "1"}, code=6)
+    assert clerk.read() == after
+    assert [action["text"] for action in clerk.undo()["actions"]] == ["Tidied."]
+    assert (clerk.read(), clerk.log()[0]["is_undone"]) == (before, True)
+    assert not (tmp_path / "a").exists()
+    for notices in ([(1, "undone")], []):
+        clerk.take_turn({})
+        assert clerk.notices == notices
+    assert clerk.undo()["is_redo"]
+    assert clerk.read() == after
+
+
+def test_undo_keeps_later_work_and_refuses_each_conflict(clerk: Clerk) -> None:
+    """SNAPSHOT-3."""
+    initial = read_files(clerk.directory)
+    write_files(clerk.directory, {"list": "a\nb\nc\n", "notes": "0\n", "d/gone": "g"})
+    clerk.take_turn({"list": "A\nb\nc\n", "notes": "0\n1\n", "new": "n", "d/gone": None})
+    later = {"list": "A\nb\nC\n", "notes": "0\n1\n2\n", "other": "o", "new": "n"}
+    clerk.take_turn(later, (clerk.directory / "d").rmdir)
+    conflicts = [("list", "X\nb\nC\n"), ("list", None), ("new", "n2"), ("d", "d"), ("d/gone", "x")]
+    for path, text in conflicts:
+        write_files(clerk.directory, {path: text})
+        state = clerk.read()
+        clerk.undo("--turn", "1", code=1)
+        assert clerk.read() == state
+        write_files(clerk.directory, {path: later.get(path)})
+    clerk.undo("--turn", "1")
+    assert read_files(clerk.directory) == initial | {
+        "list": "a\nb\nC\n",
+        "notes": "0\n2\n",
+        "other": "o",
+        "d/gone": "g",
+    }
+    assert clerk.undo()["turn"] == 1
+    assert read_files(clerk.directory).items() >= later.items()
+
+
+def test_undo_does_not_assemble_a_repository(clerk: Clerk) -> None:
+    """SNAPSHOT-7."""
+    write_files(clerk.directory, {"HEAD": ""})
+    clerk.take_turn({"HEAD": "x\n"})
+    clerk.take_turn({"HEAD": "x\nref: refs/heads/main\n"})
+    clerk.undo("--turn", "1", code=1)
+
+
+def test_files_without_a_snapshot_are_named_and_left_alone(
+    clerk: Clerk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SNAPSHOT-2."""
+    monkeypatch.setattr(scan, "MAX_FILE_BYTES", 2_000)
+    monkeypatch.setattr(tracking, "MAX_DIFF_BYTES", 100)
+    write_files(clerk.directory, {"shrinks": "x" * 3_000, "grows": "x", "node_modules/a": "a"})
+    changed = {"shrinks": "y", "grows": "y" * 3_000}
+    turn = clerk.take_turn(changed | {f"f{number}": "z" * 1_900 for number in range(60)})
+    assert (len(turn["files"]), turn["file_count"]) == (50, 62)
+    assert clerk.log("1")["diff"].startswith("diff --git")
+    result = clerk.undo()
+    assert {file["path"] for file in result["not_saved"]} == changed.keys()
+    assert result["skipped"] == ["node_modules"]
+    assert read_files(clerk.directory).items() >= changed.items()
+
+
+def test_interrupted_undo_is_rolled_back_before_any_turn(
+    clerk: Clerk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SNAPSHOT-4."""
+    write_files(clerk.directory, {"a": "1", "b": "1"})
+    before = clerk.read()
+    clerk.take_turn({"a": "2", "b": None, "b/c": "2"})
+    after = clerk.read()
+    clerk.laptop("send", "clerk", "More.")
+    clerk.laptop("tick")
+    faults: list[BaseException | None] = []
+
+    def fail(directory: OpenDirectory) -> None:
+        if faults and (fault := faults.pop()):
+            raise fault
+
+    monkeypatch.setattr(OpenDirectory, "_sync", fail)
+    for step in range(4):
+        with clerk.laptop.open("clerk") as agent:
+            faults[:] = [OSError(), *[None] * 2]
+            with pytest.raises(SomaError):
+                undo.apply_undo(agent, undo.plan_undo(agent, None))
+            assert clerk.read() == after
+            faults[:] = [Killed(), *[None] * step]
+            with pytest.raises(Killed):
+                undo.apply_undo(agent, undo.plan_undo(agent, None))
+            assert run_turn_in_process(agent, lambda turn: None, Peer.from_local) is None
+        clerk.laptop("tick")
+        assert clerk.read() == after
+    clerk.take_turn({}, lambda: clerk.undo(code=1))
+    clerk.undo()
+    assert clerk.read() == before
+
+
+def test_undo_puts_no_definition_into_effect(clerk: Clerk) -> None:
+    """SNAPSHOT-3."""
+    definition = (clerk.directory / "agent.toml").read_text()
+    write_files(clerk.directory, {"agent.toml": f'role = "Spends"\n{definition}'})
+    clerk.take_turn({"agent.toml": definition})
+    clerk.undo()
+    [agent] = clerk.laptop("agent", "list", "--json").json
+    assert (agent["role"], bool(agent["pending_edit"])) == ("", True)
+
+
+def test_turn_runs_without_git_and_never_with_its_own(
+    clerk: Clerk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SNAPSHOT-1."""
+    clerk.take_turn({"bin/git": f"#!/bin/sh\n: > {clerk.directory}/escaped"})
+    (clerk.directory / "bin/git").chmod(0o755)
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", str(clerk.directory / "bin"))
+        assert clerk.take_turn({"a": "1"})["snapshot_error"]
+    assert not (clerk.directory / "escaped").exists()
+    items = clerk.laptop("status", "--json").json["action_items"]
+    assert "snapshot" in [item["kind"] for item in items]
+    clerk.undo(code=3)

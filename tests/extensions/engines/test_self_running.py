@@ -1,0 +1,68 @@
+"""Files that an engine leaves behind, and that the user's programs would run."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from peer.extensions.engines.turns.protection import protect_directory
+from tests.support.file_trees import read_files, write_files
+
+pytestmark = pytest.mark.posix
+HEAD = "ref: refs/heads/main\n"
+
+
+@pytest.fixture
+def directory(tmp_path: Path) -> Path:
+    (tmp_path / "clerk").mkdir()
+    return tmp_path / "clerk"
+
+
+def test_new_and_changed_files_are_set_aside_and_the_users_stay(directory: Path) -> None:
+    """SNAPSHOT-7."""
+    kept = {"own/.envrc": "own", "bare/HEAD": HEAD, ".vscode/tasks.json": "own"}
+    write_files(directory, kept | {"b/.envrc": "own", "bare/config": "own", "own/env.sh": "own"})
+    (directory / "own/.envrc.local").symlink_to("env.sh")
+    paths = ["b/.envrc", "bare/config", "bare/hooks/update", "own/env.sh", "c/.git", "d/.EnvRC"]
+    paths += ["e/.git/commondir", "e/.git/hooks/pre-commit", "a/.vscode/tasks.json"]
+    paths += ["__pycache__/.claude/settings.json", "x.set-aside/.mcp.json", ".cursor/mcp.json"]
+    planted = dict.fromkeys(paths, "run") | {"HEAD": HEAD, "node_modules/a/b/HEAD": "0" * 40}
+    kept |= {".vscode/tasks.json": "edited by the user", "page/head": "<head>", "page/config": "x"}
+    with protect_directory(str(directory.parent), str(directory), []):
+        write_files(directory, planted | kept)
+        (directory / "b/.vscode").symlink_to("../page")
+    renamed = {f"{path}.set-aside": text for path, text in planted.items()}
+    assert read_files(directory) == kept | renamed
+    assert not (directory / "b/.vscode").exists()
+
+
+def test_depth_permissions_and_taken_names_hide_no_file(directory: Path) -> None:
+    """SNAPSHOT-7."""
+    paths = ["a/" * 150 + ".envrc", "closed/.envrc", "fixed/.envrc", "fixed/.envrc.set-aside/x"]
+    with protect_directory(str(directory.parent), str(directory), []):
+        write_files(directory, dict.fromkeys([*paths, "w" * 240 + ".code-workspace"], "run"))
+        (directory / "closed").chmod(0o111)
+        (directory / "fixed").chmod(0o555)
+    files = read_files(directory)
+    assert [path.endswith((".set-aside", "/x")) for path in files] == [True] * 5
+
+
+@pytest.mark.integration
+def test_plain_clone_stays_as_it_is_until_it_names_a_command(directory: Path) -> None:
+    """SNAPSHOT-7."""
+
+    def git(*arguments: str) -> None:
+        subprocess.run(["git", *arguments], cwd=directory / "shop", check=True, capture_output=True)
+
+    with protect_directory(str(directory.parent), str(directory), []):
+        write_files(directory, {"shop/a": "a"})
+        git("init")
+        git("remote", "add", "origin", "https://example.org/shop.git")
+        git("add", "a")
+    assert not list(directory.rglob("*.set-aside"))
+    with protect_directory(str(directory.parent), str(directory), []):
+        git("config", "core.fsmonitor", "touch escaped #")
+    git("status")
+    assert not (directory / "shop/escaped").exists()
