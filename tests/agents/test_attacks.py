@@ -174,3 +174,16 @@ def test_untrusted_alert_does_not_silence_a_teammates_escalation(make_team) -> N
         send_items(team[author], ["all"], [alert], re=first_id, thread=first_id)
         team.run(2)
     assert team.list_texts("reader") == [["The disk fills.", OWNER]]
+
+
+@pytest.mark.costly
+def test_mail_of_a_guest_is_not_in_an_agents_past(laptop: Machine) -> None:
+    """PAST-2."""
+    guest = laptop.invite("guest")
+    laptop.add_agent("clerk")
+    guest("tick")
+    for kind in ("note", "question"):
+        guest("send", "clerk", "The printer is free.", "--kind", kind)
+    laptop("tick", "--as", "clerk")
+    assert len(laptop("inbox", "--json", "--as", "clerk").json) == 2
+    assert laptop("knowledge", "search", "printer", "--json", "--as", "clerk").json["hits"] == []
