@@ -6,9 +6,11 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice, zip_longest
 
 from peer.agents.briefing.models import TurnBriefing, TurnMemory
+from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.memory.indexing import index_files, index_history
 from peer.agents.memory.search import iter_memories, select_words
 from peer.agents.memory.store import PassageFilter
+from peer.agents.workspace.layout import INSTRUCTION_FILES, SKILLS_FOLDER
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
 from soma_protocol.records import replace
@@ -19,6 +21,8 @@ MAX_MEMORIES = 12
 _MAX_QUERIES = 3
 _MAX_CANDIDATES = 30
 _MAX_RANKED_MATCHES = 3_000
+# These are in force, so they must not be presented as old records.
+_INSTRUCTION_PATHS = (*INSTRUCTION_FILES, CHECKLIST_FILE, f"{SKILLS_FOLDER}/")
 
 
 def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[str]) -> TurnBriefing:
@@ -34,7 +38,11 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
         for words in map(select_words, queries)
         if not STOP_WORDS.issuperset(words)
     ]
-    candidates = filter(None, chain.from_iterable(zip_longest(*rankings)))
+    candidates = (
+        memory
+        for memory in chain.from_iterable(zip_longest(*rankings))
+        if memory and not memory.id.startswith(_INSTRUCTION_PATHS)
+    )
     shown = " ".join(" ".join(_iter_shown_texts(briefing)).split())
     rows: list[TurnMemory] = []
     free_bytes = MAX_MEMORY_BYTES
@@ -62,7 +70,6 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
 
 def _iter_shown_texts(briefing: TurnBriefing) -> Iterator[str]:
     """Yield the texts that a briefing has anyway, however much of it has to be left out."""
-    yield briefing.checklist
     for message in briefing.messages:
         yield message.text
         yield from (entry.text for entry in message.history)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -29,6 +30,8 @@ from soma_protocol.words import split_query
 
 MAX_RANKED_MATCHES = 200_000  # Ranking takes about 3 µs for each.
 _MAX_WORDS = 128
+# These are stop words in questions about code, but not in "Who works in May?".
+_EVERYDAY_WORDS = r"\b(?:may|won(?!['\u2019])|work(?:s|ing)?)\b"
 _UNSENT_STATES = ("held", "dropped", "expired")
 
 
@@ -105,7 +108,7 @@ def _list_records(
 
 def select_words(text: str) -> list[str]:
     """Return the words to search for. A long text has its request at the start or at the end."""
-    words = split_query(text)
+    words = [*dict.fromkeys([*split_query(text), *re.findall(_EVERYDAY_WORDS, text.lower())])]
     half = _MAX_WORDS // 2
     return [*words[:half], *words[half:][-half:]]
 

@@ -41,6 +41,9 @@ _SOURCES = {
     "turn": ("summary", "''", "NEW.summary <> ''"),
     "journal_entry": ("text, result", "''", "NEW.text <> ''"),
 }
+# A column's weight of 3 divides BM25's k1 by 3, so that a passage's length matters less. Short
+# replies lower the average length, and any passage with substance would be ranked as verbose.
+_SCORE = "bm25(memory_fts, 3, 3, 0.5)"
 # A summary often repeats a message, which also names its sender and recipient.
 _WEIGHTS = {"question": 0.8, "turn": 0.9}
 # A message of the kind `question` may state facts too. One that only asks states none, but
@@ -177,7 +180,7 @@ class MemoryStore(Store):
                 "SELECT id FROM memory_fts CROSS JOIN memory_passage ON id = memory_fts.rowid"
                 f" WHERE memory_fts MATCH ? AND +memory_fts.rowid IN (SELECT * FROM"
                 f" ({_NEWEST_MATCHES}) UNION ALL SELECT * FROM ({_NEWEST_MATCHES})) AND {condition}"
-                " ORDER BY bm25(memory_fts, 1, 1, 0.3) * weight, at DESC, id DESC",
+                f" ORDER BY {_SCORE} * weight, at DESC, id DESC",
                 " OR ".join(terms),
                 " OR ".join(terms[: rare_count or 1]),
                 max_ranked,

@@ -96,6 +96,11 @@ def test_sent_mail_actions_summaries_files_and_insights_share_one_search(clerk: 
     assert "shop/printer.md" in [row.id for row in clerk.memories]
 
 
+def test_instructions_are_not_briefed_as_old_records(clerk: Clerk) -> None:
+    (clerk.directory / "AGENTS.md").write_text(FACT)
+    assert (clerk.ask(), clerk.memories) == ([FACT], [])
+
+
 def test_answer_is_found_by_its_question_and_precedes_it(clerk: Clerk) -> None:
     clerk.tell(*(f"Parcel {number} has arrived at the back door." for number in range(9)))
     clerk.action = lambda turn: "Thursday."
