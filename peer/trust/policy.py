@@ -254,6 +254,24 @@ class Classifier:
         is_listed = self._name in names
         return [name for name in names if is_listed and self.classify(name) is Party.OWN_MACHINE]
 
+    def list_copy_holders(self) -> list[Member]:
+        """Return the other machines that have exactly the users of the local one (COPY-1).
+
+        A machine that is shared with a colleague would show a private agent's memory to them.
+        """
+        member = self._find_member(self._name)
+        machine = self.roster.find_machine(member) if self.roster and member else None
+        if self.roster is None or machine is None or not machine.squads:
+            return []
+        users = {*self.list_users(machine.name)}
+        return [
+            other
+            for other in self.roster.members
+            if other.name != machine.name and other.active and not other.pool
+            if self.roster.have_same_user(machine.name, other.name)
+            if {*self.list_users(other.name)} == users
+        ]
+
     def get_relation(self, name: str) -> Party:
         """Return the party of a name in this cluster by the roster alone, even if it is muted."""
         if name not in self._relations:

@@ -33,6 +33,7 @@ from peer.extensions.tasks.wire.task_messages import (
 )
 from peer.home.item_kinds import list_item_kinds, load_stored_item, parse_extension_bodies
 from soma_protocol import canonical, wire
+from soma_protocol.copies import CopyManifest, Part, Update
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Body, Item
 from soma_protocol.page import verify_page
@@ -103,7 +104,19 @@ SECTIONS = {
         ),
     ),
 }
+COPY_MANIFEST = CopyManifest(
+    network=NETWORK,
+    author="core",
+    key=CORE.key,
+    reader="scout",
+    agent="core",
+    at=AT,
+    epoch=SALT,
+    version=2,
+    updates=(Update(base=0, version=2, parts=(Part(sha256="0" * 64, size=9),)),),
+)
 ALL_DOCUMENTS = DOCUMENTS | {
+    "copy": sign_peer_document(COPY_MANIFEST, CORE),
     "summary": sign_peer_document(SUMMARY, CORE),
     "page": make_page(tuple(make_item(body).data for body in BODIES + EXTENSION_BODIES)).data,
     "heartbeat": sign_peer_document(replace(HEARTBEAT, extra_fields=SECTIONS), CORE),

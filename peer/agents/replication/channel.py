@@ -30,9 +30,7 @@ from soma_protocol.file_encryption import (
     read_key_id,
 )
 from soma_protocol.governance.documents import Member
-from soma_protocol.peer_documents import verify_peer_document
-from soma_protocol.signing import sign_envelope
-from soma_protocol.wire import dump
+from soma_protocol.peer_documents import sign_peer_document, verify_peer_document
 from soma_registry import layout, peer_folder
 
 _MANIFEST = "manifest"
@@ -101,7 +99,7 @@ class Channel:
             updates=tuple(updates),
             refused_at=refused_at,
         )
-        data = self._encrypt(sign_envelope(COPY, dump(manifest), [peer.signer]))
+        data = self._encrypt(sign_peer_document(manifest, peer.signer))
         if self._read_manifest(self._outgoing) != data:
             self._write(_MANIFEST, data)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import build_classifier
 from soma_protocol.governance.documents import Member
 
 COPY_PROBLEM = "agent_copy"  # The kind of the problem about an agent whose copy is behind.
@@ -12,17 +13,8 @@ COPY_PROBLEM = "agent_copy"  # The kind of the problem about an agent whose copy
 
 def list_other_machines(peer: LocalPeer) -> list[Member]:
     """Return the active machines of a peer's user, except the one on which the peer runs."""
-    authorization = get_authorization(peer)
-    roster, member = authorization.roster, authorization.member
-    machine = roster.find_machine(member) if roster and member and peer.folder else None
-    if roster is None or machine is None or not any(map(roster.is_owner, machine.squads)):
-        return []
-    return [
-        other
-        for other in roster.members
-        if other.name != machine.name and other.active and not other.pool
-        if roster.have_same_user(machine.name, other.name)
-    ]
+    is_member = peer.folder is not None and get_authorization(peer).member is not None
+    return build_classifier(peer).list_copy_holders() if is_member else []
 
 
 def exchanges_copies(peer: LocalPeer) -> bool:

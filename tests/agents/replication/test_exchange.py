@@ -6,7 +6,6 @@ import random
 import shutil
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -14,31 +13,26 @@ from peer import Peer
 from peer.agents.replication import send, updates
 from peer.agents.replication.channel import Channel
 from peer.agents.replication.copies import delete_copy, find_copy, open_copy
-from peer.agents.replication.rows import TABLES, RowStore
+from peer.agents.replication.rows import RowStore
 from peer.agents.snapshots import transfer
 from peer.home.encryption.file_keys import PeerKeys
-from peer.home.storage import Home
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import Classifier
 from soma_protocol import HOUR_MS
 from soma_protocol.copies import Part, Update, plan_merge
 from soma_protocol.errors import SomaError
 from soma_protocol.file_encryption import read_key_id
+from soma_protocol.governance.documents import OWNER_ROLE, SQUAD_ROLE_PREFIX
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.copies import Shop
 from tests.support.network import send_note
 
 
-def dump_rows(home: Home) -> dict[str, set[Any]]:
-    return {
-        name: {row for _, rows in home[RowStore].iter_changes(name, 0) for row in rows}
-        for name in TABLES
-    }
-
-
 def is_current(shop: Shop) -> bool:
     with closing(open_copy(shop.copy)) as home:
-        return dump_rows(home) == dump_rows(shop.agent.home)
+        return homes.read_copied_rows(home) == homes.read_copied_rows(shop.agent.home)
 
 
 def has_problem(shop: Shop) -> bool:
@@ -200,6 +194,21 @@ def test_only_the_owners_machines_can_read_a_copy(
                 assert PeerKeys(other).find_key(read_key_id(path.read_bytes())) is None
         shop.tick()
         assert is_current(shop)
+
+
+@pytest.mark.costly
+def test_machine_that_is_shared_with_another_user_gets_no_copy(shop: Shop) -> None:
+    """COPY-1."""
+    roster = get_authorization(shop.agent).roster
+    assert roster is not None
+    server = roster.get_member("server")
+    assert server is not None
+    role = f"{SQUAD_ROLE_PREFIX}colleague"
+    colleague = replace(server, name="colleague", roles=(OWNER_ROLE, role))
+    shared = replace(server, name="shared", roles=(*server.roles, role))
+    members = sorted((*roster.members, colleague, shared), key=lambda member: member.name)
+    policy = Classifier(shop.agent.home, shop.agent.address, replace(roster, members=(*members,)))
+    assert [member.name for member in policy.list_copy_holders()] == ["kay"]
 
 
 @pytest.mark.costly

@@ -23,7 +23,7 @@ def get_copies(machine: Machine) -> Any:
 
 
 def test_status_counts_only_an_acknowledged_copy(tmp_path: Path, monkeypatch) -> None:
-    """FORMAT-30."""
+    """FORMAT-25."""
     laptop = create_laptop(tmp_path, monkeypatch)
     laptop.add_agent("clerk")
     assert not get_copies(laptop)["is_possible"]

@@ -6,9 +6,10 @@ from typing import Any, NamedTuple
 
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.journal.store import JournalStore
+from peer.agents.replication.rows import TABLES, RowStore
 from peer.agents.routines.store import RoutineRun, RoutineStore
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
-from peer.home.storage import state_keys
+from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
 from soma_protocol.errors import RuleError
@@ -181,6 +182,14 @@ def change_neighbour(owner: HomeOwner, name: str, **changes: Any) -> None:
     home = _get_home(owner)
     with home.db.atomic(durable=False):
         home.neighbours.put([home.neighbours.all()[name]._replace(**changes)])
+
+
+def read_copied_rows(home: Home) -> dict[str, set[object]]:
+    """Return the rows that an agent shares with its copies, by table."""
+    return {
+        name: {row for _, rows in home[RowStore].iter_changes(name, 0) for row in rows}
+        for name in TABLES
+    }
 
 
 def list_turns(owner: HomeOwner) -> list[TurnRecord]:
