@@ -1,7 +1,7 @@
 """Take snapshots. Only changed files are read, and git starts only if the content is new.
 
 The record `latest` describes the newest snapshot: its `tree`, `omitted`, `size_bytes`, its `files`,
-and their `stamps`. Its `commits` are the history, oldest first.
+their `stamps` and a `summary` of those. Its `commits` are the history, oldest first.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import stat
+from array import array
 from collections.abc import Mapping
 from typing import IO, Any
 
@@ -49,15 +50,17 @@ def take_snapshot(store: SnapshotStore, directory: str) -> str:
 def _update(store: SnapshotStore, directory: str, latest: Mapping[str, Any]) -> str:
     os.utime(store.path)
     started_ns = os.stat(store.path).st_mtime_ns  # This is the clock that dates files.
-    known_stamps = latest.get("stamps", {})
     history: list[str] = latest.get("commits", [])
     listing = Listing(directory)
-    listing.limit_size(known_stamps)
-    stamps = {path: make_stamp(status) for path, status in listing.files.items()}
+    listing.limit_size(lambda: decode_snapshot(latest).files)
+    stamps = dict(zip(listing.files, map(make_stamp, listing.files.values()), strict=True))
     folders = tuple(listing.empty_folders)
-    if history and stamps == known_stamps and (listing.omitted, folders) == _decode_rest(latest):
+    if _summarize(stamps) == latest.get("summary") and (listing.omitted, folders) == _decode_rest(
+        latest
+    ):
         return history[-1]
     previous = decode_snapshot(latest)
+    known_stamps = dict(zip(previous.files, json.loads(latest.get("stamps", "[]")), strict=True))
     files = {}
     with store.open_spool() as spool:
         for path, status in list(listing.files.items()):
@@ -76,9 +79,18 @@ def _update(store: SnapshotStore, directory: str, latest: Mapping[str, Any]) -> 
         if not history or snapshot != previous:
             commit, tree = store.write_commit(spool, snapshot, tree, previous.files)
             history = [*history, commit][-MAX_KEPT_SNAPSHOTS:]
-    fields = {"commits": history, "tree": tree, "stamps": stamps}
+    fields = {
+        "commits": history,
+        "tree": tree,
+        "summary": _summarize(stamps),
+        "stamps": json.dumps(list(stamps.values())).encode(),
+    }
     store.save_record("latest", fields | encode_snapshot(snapshot))
     return history[-1]
+
+
+def _summarize(stamps: Mapping[str, int]) -> str:
+    return hash_blob(os.fsencode("\0".join(stamps)) + array("q", stamps.values()).tobytes())
 
 
 def _add_file(
@@ -105,9 +117,9 @@ def _is_recent(status: os.stat_result, started_ns: int) -> bool:
 
 
 def encode_snapshot(snapshot: Snapshot) -> dict[str, Any]:
-    """Return a snapshot as fields of a record. Most readers need no `files`, so they are a text."""
+    """Return a snapshot as fields of a record. Most readers need no `files`, so they are bytes."""
     return {
-        "files": json.dumps(snapshot.files),
+        "files": json.dumps(snapshot.files).encode(),
         "omitted": snapshot.omitted,
         "folders": snapshot.folders,
         "size_bytes": sum(version.size_bytes for version in snapshot.files.values()),

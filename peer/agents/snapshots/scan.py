@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Container
+from collections.abc import Callable, Container
 from itertools import islice
 
 from peer.platform.untrusted_trees import PARTIAL_FILE, OpenDirectory, open_tree
@@ -61,6 +61,9 @@ class Listing:
         self._free_count -= len(entries)
         if prefix and entries.keys() <= _CACHES:
             self.empty_folders.append(prefix[:-1])
+        longest_chars = len(prefix) + max(map(len, entries), default=0)
+        names = fold_name("/".join(entries))
+        has_plain_names = longest_chars <= MAX_PATH_CHARS and not re.search(r"git(?![a-z])", names)
         subdirectories = []
         for name, entry in entries.items():
             if name in _CACHES:
@@ -70,32 +73,39 @@ class Listing:
             except FileNotFoundError:
                 continue
             path = prefix + name
-            if reason := _find_reason(path, name, status):
+            # Every turn comes here twice for each file, so an ordinary one skips the other checks.
+            is_plain = status.st_nlink == 1 and status.st_size <= MAX_FILE_BYTES
+            if has_plain_names and is_plain and stat.S_ISREG(status.st_mode):
+                self.files[path] = status
+            elif reason := _find_reason(path, name, status):
                 self.omitted[path] = (reason, make_stamp(status))
             elif stat.S_ISDIR(status.st_mode):
                 subdirectories.append((name, status))
             else:
                 self.files[path] = status
         for name, status in sorted(subdirectories):
-            try:
-                with directory.enter(name) as child:
-                    reason = self._add_directory(child, f"{prefix}{name}/")
-            except OSError:
-                reason = UNREADABLE
-            if reason:
+            if reason := self._add_subdirectory(directory, name, f"{prefix}{name}/"):
                 self.omitted[prefix + name] = (reason, make_stamp(status))
         return ""
+
+    def _add_subdirectory(self, parent: OpenDirectory, name: str, prefix: str) -> str:
+        try:
+            with parent.enter(name) as directory:
+                return self._add_directory(directory, prefix)
+        except OSError:
+            return UNREADABLE
 
     def omit(self, path: str, reason: str) -> None:
         """Move a file to `omitted`."""
         self.omitted[path] = (reason, make_stamp(self.files.pop(path)))
 
-    def limit_size(self, preferred: Container[str]) -> None:
+    def limit_size(self, list_preferred: Callable[[], Container[str]]) -> None:
         """Omit the largest files beyond `MAX_TOTAL_BYTES`, and the preferred paths last."""
         files = self.files
         excess_bytes = sum(status.st_size for status in files.values()) - MAX_TOTAL_BYTES
         if excess_bytes <= 0:
             return
+        preferred = list_preferred()
         for path in sorted(files, key=lambda path: (path in preferred, -files[path].st_size, path)):
             if excess_bytes > 0:
                 excess_bytes -= files[path].st_size
@@ -133,8 +143,8 @@ def make_stamp(status: os.stat_result) -> int:
 
 def fold_name(name: str) -> str:
     """Return the same text for all names that a file system may take for the same."""
-    if name.isascii():
-        return name.lower()
+    if name.isascii() or name.isprintable():
+        return name.casefold()
     return "".join(filter(str.isprintable, name)).casefold()
 
 

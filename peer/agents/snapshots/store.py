@@ -3,8 +3,8 @@
 A snapshot is a commit without a parent or a date, so equal content has an equal id, and any one
 can be dropped. Its message holds what a tree cannot: permissions, empty folders and omissions.
 
-There are no refs, whose locks a kill would leave behind. Instead, each *record* is a JSON file that
-is replaced atomically, and garbage collection keeps the commits in its field `commits`.
+There are no refs, whose locks a kill would leave behind. Instead, each *record* is a file of JSON
+lines that is replaced atomically, and garbage collection keeps its `commits`.
 """
 
 from __future__ import annotations
@@ -136,15 +136,20 @@ class SnapshotStore:
 
     def load_record(self, name: RecordName) -> dict[str, Any]:
         """Return the fields of a record, or none if it is missing or damaged."""
-        path = os.path.join(self.path, f"{name}.json")
+        path = os.path.join(self.path, f"{name}.jsonl")
         if name not in self._records:
             with suppress(FileNotFoundError, ValueError), open(path, "rb") as file:
-                self._records[name] = json.load(file)
+                header, *texts = file.read().split(b"\n")
+                fields, names = json.loads(header)
+                self._records[name] = fields | dict(zip(names, texts, strict=True))
         return self._records.get(name, {})
 
     def save_record(self, name: RecordName, fields: Mapping[str, object]) -> None:
-        """Replace a record durably."""
-        write_private(os.path.join(self.path, f"{name}.json"), json.dumps(fields).encode())
+        """Replace a record durably. A field of bytes is a line of JSON that is loaded unparsed."""
+        texts = {key: value for key, value in fields.items() if isinstance(value, bytes)}
+        header = json.dumps([{key: fields[key] for key in fields if key not in texts}, list(texts)])
+        data = b"\n".join([header.encode(), *texts.values()])
+        write_private(os.path.join(self.path, f"{name}.jsonl"), data)
         self._records[name] = dict(fields)
 
     def open_spool(self) -> IO[bytes]:
@@ -329,7 +334,7 @@ def add_blob(spool: IO[bytes], content: bytes) -> None:
 
 def has_record(folder: str, name: RecordName) -> bool:
     """Return whether the store in a directory has a record. This needs no lock."""
-    return os.path.exists(os.path.join(folder, STORE_FOLDER, f"{name}.json"))
+    return os.path.exists(os.path.join(folder, STORE_FOLDER, f"{name}.jsonl"))
 
 
 @contextmanager

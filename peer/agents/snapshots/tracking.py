@@ -99,7 +99,7 @@ def finish_tracking(agent: LocalPeer) -> None:
         with agent.home.transaction():
             save_changes(agent.home, turn.id, changes)
     with suppress(OSError):  # The next turn replaces it.
-        os.unlink(os.path.join(agent.folder, STORE_FOLDER, "turn.json"))
+        os.unlink(os.path.join(agent.folder, STORE_FOLDER, "turn.jsonl"))
 
 
 def _compare_with_directory(

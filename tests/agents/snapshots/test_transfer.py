@@ -92,6 +92,20 @@ def test_export_names_the_secrets_links_and_large_files_that_it_omits(
     assert mirror.restore() == kept
 
 
+def test_limits_on_count_depth_and_total_size_keep_the_earlier_files(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SNAPSHOT-2."""
+    for name, limit in (("MAX_ENTRIES", 10), ("MAX_DEPTH", 2), ("MAX_TOTAL_BYTES", 100)):
+        monkeypatch.setattr(scan, name, limit)
+    write_files(mirror.directory, {"old": "o" * 80})
+    mirror.update()
+    write_files(mirror.directory, {f"many/{number}": "" for number in range(10)})
+    write_files(mirror.directory, {"new": "n" * 30, "a/b/c/d": "", "a/b/e": ""})
+    assert set(mirror.update().omitted) == {"many", "new", "a/b/c"}
+    assert set(mirror.restore()) == {"old", "a/b/e"}
+
+
 def test_changed_line_makes_a_small_pack_and_the_stores_stay_small(
     mirror: Mirror, monkeypatch: pytest.MonkeyPatch
 ) -> None:

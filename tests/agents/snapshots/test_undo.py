@@ -19,6 +19,7 @@ from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.file_trees import read_files, write_files
+from tests.support.web_client import WebClient
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
@@ -99,6 +100,9 @@ def test_turn_is_shown_undone_and_redone_exactly(clerk: Clerk, tmp_path: Path) -
         "prices": "modified",
     }
     assert "-14\n+15\n" in clerk.log("1")["diff"]
+    assert "private/b/c" in WebClient(clerk.laptop).log_in().get("/agents/clerk")
+    assert "private/b/c" in clerk.laptop("agent", "log", "clerk").stdout
+    assert "+15" in clerk.laptop("agent", "log", "clerk", "1").stdout
     assert clerk.take_turn({})["files"] == []
     clerk.laptop("agent", "undo", "clerk", code=6)
     clerk.laptop("agent", "undo", "clerk", "--yes", env={min(PROGRAM_MARKERS): "1"}, code=6)
