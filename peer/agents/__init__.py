@@ -18,6 +18,7 @@
     turn        `Turn`, the tools with which a turn acts.
     hosting     Add an agent to a machine, change it and remove it.
     status      An agent's state and its past turns, for its owner.
+    moving      Continue an agent from its copy on another machine.
 
 Each imports only those before it.
 

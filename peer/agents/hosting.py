@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
 from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
@@ -26,13 +26,14 @@ from peer.agents.definition.directory import (
 from peer.agents.definition.document import Definition, build_definition
 from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
+from peer.agents.peers import find_new_host
 from peer.agents.routines.slots import sync_routines
 from peer.agents.runner.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery import key_state
-from peer.home import keys, lock
+from peer.home import keys, lock, shared_folder
 from peer.home.agent_facts import (
     HOST_FILE,
     find_host_folder,
@@ -53,15 +54,19 @@ from peer.membership.join import (
 from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession
 from peer.platform.deletion import delete_tree
+from peer.platform.shell import quote_argument
+from peer.platform.system import get_user_id
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
 from peer.trust.governance.refresh import refresh_documents
+from peer.trust.policy import may_inherit_agent
 from soma_protocol import limits, names
 from soma_protocol.errors import (
     HumanNeededError,
     MissingError,
     NotFoundError,
     RuleError,
+    ShareDeniedError,
     SomaError,
     UsageError,
 )
@@ -126,6 +131,7 @@ class AgentRemoval:
         directory: The directory in which it worked, if that is known.
         member_keys: Its valid keys in the roster.
         unanswered: The number of messages that it has received and not yet handled.
+        new_host: The machine to which it has moved, where it is not affected, or "".
     """
 
     name: str
@@ -133,6 +139,7 @@ class AgentRemoval:
     directory: str | None
     member_keys: list[str]
     unanswered: int
+    new_host: str = ""
 
 
 def plan_agent(
@@ -151,13 +158,13 @@ def plan_agent(
         HumanNeededError: The host is not an active member.
         ShareError: The shared folder cannot be read.
     """
-    roster = _refresh_roster(host)
+    roster = refresh_roster(host)
     key_state.require_not_paused(host)
     if get_authorization(host).member is None:
         raise HumanNeededError(
             f"{host.name} is not a member, so it cannot have agents", "see `peer status`"
         )
-    folder = _get_agent_folder(host, name)
+    folder = get_agent_folder(host, name)
     _check_name(host, roster, name, folder)
     previous = applied = None
     member = roster.get_member(name)
@@ -168,7 +175,7 @@ def plan_agent(
             applied = database.state.get(state_keys.AGENT_DEFINITION)
             has_left = database.state.has(state_keys.HAS_LEFT)  # Its removal was interrupted.
         is_agent = member is not None and member.host == host.name
-        is_admitted = is_agent and not has_left and _get_key_state(member, folder) == "active"
+        is_admitted = is_agent and not has_left and get_key_state(member, folder) == "active"
     if directory is not None:
         directory = os.path.realpath(directory)
         check_directory(host, name, directory)
@@ -183,7 +190,7 @@ def plan_agent(
     return AgentPlan(request, folder, build_definition(request, applied), is_admitted)
 
 
-def _refresh_roster(host: LocalPeer) -> Roster:
+def refresh_roster(host: LocalPeer) -> Roster:
     """Return the current roster, or raise `UsageError` if the peer is not a machine."""
     if find_host_folder(host.folder) or names.get_worker_pool(host.name):
         raise UsageError(f"{host.name} cannot have agents of its own", "run this without --as")
@@ -194,13 +201,19 @@ def _refresh_roster(host: LocalPeer) -> Roster:
     return roster
 
 
-def _get_agent_folder(host: LocalPeer, name: str) -> str:
+def lock_agents(host: LocalPeer) -> AbstractContextManager[None]:
+    """Return a context in which no other process adds or changes an agent of a home."""
+    return lock.wait_for_lock(os.path.dirname(host.folder or ""), _AGENTS_LOCK, lambda: None)
+
+
+def get_agent_folder(host: LocalPeer, name: str) -> str:
+    """Return the identity directory for a host's agent, which need not exist."""
     assert host.folder is not None
     home = paths.get_home_root(host.folder)
     return paths.get_identity_dir(home, "peers", host.full_address(name), host.identity.network)
 
 
-def _get_key_state(member: Member | None, folder: str) -> str | None:
+def get_key_state(member: Member | None, folder: str) -> str | None:
     """Return the state that a roster entry gives to the key of a local peer."""
     states = [member.get_key_state(key) for key in keys.list_public_keys(folder)] if member else []
     return "active" if "active" in states else next(filter(None, states), None)
@@ -215,9 +228,11 @@ def _check_name(host: LocalPeer, roster: Roster, name: str, folder: str) -> None
         problem = f"the name {name} is reserved"
     elif member and member.active and member.host not in ("", host.name):
         problem = f"{name} is an agent of {member.host}, where its options can be changed"
+        if may_inherit_agent(roster, member.host, host.name):
+            raise UsageError(problem, f"to bring it here, run `peer agent move {name} DIR`")
     elif member and member.active and not member.host:
         # A steward may have admitted the agent by a card that its host had not vouched for.
-        if not is_own or _get_key_state(member, folder) != "active":
+        if not is_own or get_key_state(member, folder) != "active":
             problem = f"{name} is a member that is not an agent"
     elif is_own:
         return
@@ -259,7 +274,7 @@ def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]
     warnings = []
     directory = plan.config.directory
     definition = plan.definition
-    with lock.wait_for_lock(os.path.dirname(plan.folder), _AGENTS_LOCK, lambda: None):
+    with lock_agents(host):
         _check_unchanged(host, plan)
         if plan.previous is None or plan.previous.directory != directory:
             check_directory(host, plan.name, directory)  # Another may have taken it.
@@ -273,8 +288,8 @@ def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]
             with closing(open_home_in(plan.folder)) as database:
                 _store_config(host, database, plan.definition)
         else:
-            _join(host, plan)
-            set_muted_in_agents(host.folder, list_muted(host.home))
+            claim_shared_folder(host, plan.name)
+            join_agent(host, plan.name, lambda database: _store_new_agent(host, database, plan))
     return created_files, warnings
 
 
@@ -347,26 +362,74 @@ def _prepare_directory(plan: AgentPlan) -> list[str]:
     return list(_STARTER_FILES)
 
 
-def _join(host: LocalPeer, plan: AgentPlan) -> None:
-    """Write the agent's identity directory, and publish a card that the host has vouched for."""
+def claim_shared_folder(host: LocalPeer, name: str) -> None:
+    """Replace the shared directory of a user's earlier agent if another account has created it.
+
+    Raises:
+        ShareDeniedError: Only that account, the network's creator or root can do so (LAYOUT-5).
+    """
+    roster = get_authorization(host).roster
+    member = roster.get_member(name) if roster else None
+    directory = paths.get_share_directory(host.identity.share)
+    if not (directory and roster and member and may_inherit_agent(roster, member.host, host.name)):
+        return
+    path = os.path.join(directory, layout.peer_folder(name))
+    if not os.path.isdir(path) or os.access(path, os.W_OK):
+        return
+    try:
+        shared_folder.set_aside(directory, layout.peer_folder(name), host.entropy)
+    except ShareDeniedError as error:
+        raise ShareDeniedError(
+            f"the directory of {name} in the shared folder belongs to another account",
+            f"run `sudo chown -R {get_user_id()} {quote_argument(path)}`, and repeat this",
+        ) from error
+    peer_folder.ensure_peer_folders(host.share, name)
+
+
+def join_agent(host: LocalPeer, name: str, fill_database: Callable[[Home], None]) -> None:
+    """Write the agent's identity directory, and publish a card that the host has vouched for.
+
+    Args:
+        host: The peer that hosts it.
+        name: Its name. A key that it has here is kept, unless that is no longer valid.
+        fill_database: Called with its database before a new directory counts as a peer.
+
+    Raises:
+        ShareError: The shared folder cannot be written.
+    """
     assert host.folder is not None
-    folder = plan.folder
+    folder = get_agent_folder(host, name)
     home = paths.get_home_root(folder)
-    network = verify_network(home, host.identity.share, plan.name, None, host.clock, host.entropy)
+    network = verify_network(home, host.identity.share, name, None, host.clock, host.entropy)
     is_complete = folder in list_agent_folders(host.folder)
-    member = network.roster.get_member(plan.name)
+    member = network.roster.get_member(name)
     # A revoked key cannot return, so the agent starts again as a new peer.
-    if not is_complete or _get_key_state(member, folder) not in (None, "active"):
-        _delete_identity(folder)
+    if not is_complete or get_key_state(member, folder) not in (None, "active"):
+        delete_identity(folder)
         paths.make_private_folder(folder)
         paths.write_private(os.path.join(folder, HOST_FILE), os.path.basename(host.folder).encode())
         keys.store_key(folder, host.entropy.random_bytes(limits.seed_bytes))
     signer = keys.load_key(folder)
     with closing(create_database(folder, network, host.clock, host.entropy)) as database:
-        _store_config(host, database, plan.definition)
+        fill_database(database)
         identity, _ = ensure_identity(home, network, host.entropy, for_link=False)
         voucher = (host.name, host.signer)
         register_peer(identity, database, network.share, signer, host.clock, host=voucher)
+    set_muted_in_agents(host.folder, list_muted(host.home))
+
+
+def _store_new_agent(host: LocalPeer, database: Home, plan: AgentPlan) -> None:
+    """Store a configuration, and whether an earlier agent of its name was removed or lost."""
+    member = get_authorization(host).find_member(plan.name)
+    if member is not None and member.keys and not is_agent_home(database):
+        removal = host.home.state.get(state_keys.AGENT_REMOVAL[plan.name]) or ""
+        key, _, removed_at = removal.partition(" ")
+        with database.transaction():
+            if key == member.keys[-1].key:
+                database.state.put(state_keys.PREDECESSOR_REMOVED_AT, int(removed_at))
+            else:
+                database.state.put(state_keys.DOUBT_UNTIL, host.clock.wall_ms())
+    _store_config(host, database, plan.definition)
 
 
 def _store_config(host: LocalPeer, database: Home, definition: Definition) -> None:
@@ -411,8 +474,8 @@ def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool
         NotFoundError: The host has no such agent.
         ShareError: The shared folder cannot be read.
     """
-    member = _refresh_roster(host).get_member(name)
-    folder = _get_agent_folder(host, name)
+    member = refresh_roster(host).get_member(name)
+    folder = get_agent_folder(host, name)
     member_keys = []
     if member is not None and member.host == host.name:
         member_keys = [entry.key for entry in member.keys if entry.state != "compromised"]
@@ -428,6 +491,8 @@ def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool
         if member is not None and member.get_key_state(agent.signer.key) == "active":
             member_keys = member_keys or [agent.signer.key]
         directory = load_agent_config(agent.home).directory if is_agent_home(agent.home) else None
+        if new_host := find_new_host(host, name, agent.signer.key):
+            return AgentRemoval(name, folder, directory, [], 0, new_host)
         if directory and receive(agent) and get_authorization(agent).member is not None:
             with agent.home.transaction():
                 collect_causes(agent)
@@ -447,6 +512,12 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
     Raises:
         ShareError: The shared folder cannot be written.
     """
+    with host.home.transaction():
+        if removal.new_host:
+            host.home.state.put(state_keys.FORMER_DIRECTORY[removal.name], removal.directory)
+        elif removal.member_keys:
+            stamp = f"{removal.member_keys[-1]} {host.clock.wall_ms()}"
+            host.home.state.put(state_keys.AGENT_REMOVAL[removal.name], stamp)
     if signing is not None:
         revoke_keys(signing, removal.member_keys, host.identity.cluster, "the agent was removed")
     if removal.folder is not None:
@@ -456,7 +527,7 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
             with lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None):
                 end_dead_turn(agent)  # This also cleans up its directory.
                 _withdraw(agent)
-        _delete_identity(removal.folder)
+        delete_identity(removal.folder)
 
 
 def _withdraw(agent: LocalPeer) -> None:
@@ -466,12 +537,12 @@ def _withdraw(agent: LocalPeer) -> None:
     if authorization.member is not None:
         with suppress(HumanNeededError):  # It has left already.
             leave_network(agent)
-    elif _get_key_state(authorization.find_member(agent.name), agent.folder or "") is None:
+    elif get_key_state(authorization.find_member(agent.name), agent.folder or "") is None:
         with suppress(MissingError):
             agent.share.remove(layout.card_path(agent.name))
 
 
-def _delete_identity(folder: str) -> None:
+def delete_identity(folder: str) -> None:
     """Delete an agent's identity directory, once its last turn and tick have ended."""
     delete_tree(os.path.join(folder, "identity.json"))  # No further tick can start.
     for name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():

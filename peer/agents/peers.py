@@ -9,6 +9,7 @@ from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_fo
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import read_identity
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError
 
 
@@ -43,8 +44,20 @@ def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
     return agent
 
 
+def find_new_host(peer: LocalPeer, name: str, key: str) -> str:
+    """Return the machine on which an agent's name has another key, by a peer's roster, or ""."""
+    member = get_authorization(peer).find_member(name)
+    if member is None or not member.active or member.get_key_state(key) in (None, "active"):
+        return ""
+    return member.host
+
+
 def is_active_agent(peer: LocalPeer) -> bool:
-    """Return whether a peer is an agent that has not left."""
+    """Return whether a peer is an agent that has neither left nor moved."""
+    # The problem spares every other agent the loading of its roster.
+    is_revoked = peer.home.problems.list_open("revoked_key")
+    if is_revoked and find_new_host(peer, peer.name, peer.signer.key):
+        return False
     is_gone = peer.home.state.has(state_keys.HAS_LEFT)
     return is_agent_home(peer.home) and not is_gone
 

@@ -19,7 +19,7 @@ from peer.agents.definition.directory import find_pending_edit
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.journal.descriptions import JournalAction, describe_actions
 from peer.agents.journal.store import JournalStore
-from peer.agents.peers import open_hosted_agent
+from peer.agents.peers import find_new_host, open_hosted_agent
 from peer.agents.replication import status as copy_status
 from peer.agents.replication.copies import load_description, view_copy
 from peer.agents.routines.status import list_routines
@@ -79,6 +79,7 @@ class AgentSummary(JsonModel):
             agent of another machine.
         pending_edit: The path of its `agent.toml` if that has an edit that is not in effect, or "".
             It is "" for an agent of another machine.
+        has_moved_away: Whether it has left its old key and secrets on this machine.
         copies: Its copies on the other machines, or None if it is damaged or not admitted.
         missing_secrets: The keys of the secrets that its connections lack. There are none for an
             agent of another machine.
@@ -106,6 +107,7 @@ class AgentSummary(JsonModel):
     reads_linked_insights: bool = False
     guest_messages: int = 0
     pending_edit: str = ""
+    has_moved_away: bool = False
     copies: copy_status.CopyStatus | None = None
     missing_secrets: Sequence[str] = ()
     connection_problems: Sequence[str] = ()
@@ -156,7 +158,10 @@ def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSum
     host = os.path.basename(host_folder or peer.name).partition(".")[0]
     agents = {agent.name: agent for agent in _list_remote_agents(peer, host, of_all_users)}
     for folder in list_agent_folders(host_folder):
-        if agent := _describe_local_agent(peer, folder, host):
+        name = os.path.basename(folder).partition(".")[0]
+        if name in agents and _has_moved(peer, folder):
+            agents[name] = replace(agents[name], has_moved_away=True)
+        elif agent := _describe_local_agent(peer, folder, host):
             agents[agent.name] = agent
     authorization = get_authorization(peer)
     return [
@@ -165,6 +170,14 @@ def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSum
         else agent
         for name, agent in sorted(agents.items())
     ]
+
+
+def _has_moved(peer: LocalPeer, folder: str) -> bool:
+    """Return whether the agent in an identity directory continues on another machine."""
+    with suppress(SomaError):
+        identity = read_identity(folder)
+        return find_new_host(peer, identity.name, identity.key) not in ("", peer.name)
+    return False
 
 
 def open_local_agents(
@@ -179,12 +192,14 @@ def open_local_agents(
         folder
         for folder in list_agent_folders(host_folder)
         if name in (None, os.path.basename(folder).partition(".")[0])
+        if not _has_moved(peer, folder)
     ]
     if folders:
         return [open_hosted_agent(peer, folder) for folder in folders]
     for agent in list_agents(peer):
         if agent.name == name:
-            raise NotFoundError(f"{name} runs on {agent.machine}", "run this command there")
+            remedy = f"run this command there, or bring it here with `peer agent move {name} DIR`"
+            raise NotFoundError(f"{name} runs on {agent.machine}", remedy)
     raise NotFoundError(f"this machine has no agent {name or ''}".rstrip(), "see `peer agent list`")
 
 
@@ -233,7 +248,8 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             if not is_agent_home(agent.home):
                 return None
             status = launcher.describe_agent(agent)
-            if name not in get_authorization(peer).active_members:
+            member = get_authorization(peer).find_member(name)
+            if not (member and member.active and member.get_key_state(agent.identity.key)):
                 status = replace(status, state="joining", reason="it is not admitted")
             elif problems := agent.home.problems.list_open("paused"):
                 status = replace(status, state="paused", reason=show(peer, problems[0].text))
@@ -311,19 +327,25 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     omissions += copy_status.list_copy_omissions(load_description(agent.home))
     return dump_agent_config(config) | {
         "zone": agent.settings.schedule.zone,
-        "grants": [
-            *describe_grants(host, config, config),
-            *senders.list_grants(agent),
-            *(
-                f"let it make every {format_target(call.call)} on {call.connection}, as approved"
-                for call in list_lasting_approvals(agent)
-            ),
-        ],
+        "grants": [*describe_grants(host, config, config), *list_approved_grants(agent)],
         "risks": list(list_risks(config)),
         "routines": list_routines(agent),
         "waiting": list_waiting_work(agent),
         "omissions": omissions,
     }
+
+
+def list_approved_grants(agent: LocalPeer) -> list[str]:
+    """Return an imperative phrase for each sender and call that the owner has approved for good."""
+    from peer.agents.turns import senders  # `peer status` imports this module.
+
+    return [
+        *senders.list_grants(agent),
+        *(
+            f"let it make every {format_target(call.call)} on {call.connection}, as approved"
+            for call in list_lasting_approvals(agent)
+        ),
+    ]
 
 
 def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:

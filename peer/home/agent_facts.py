@@ -115,6 +115,26 @@ def list_waiting_senders(home: Home) -> set[str]:
     return {address for row in rows for address in row if isinstance(address, str)}
 
 
+def is_handover_due(home: Home) -> bool:
+    """Return whether an agent was asked to stop for a move, and has not sent its final copy."""
+    return home.state.has(state_keys.HANDOVER_TO) and not home.state.has(state_keys.IS_HANDED_OVER)
+
+
+def limit_to_handled(home: Home, stream_row_id: int, seq: int) -> int:
+    """Lower a stream's position to before its first page with a message that awaits a turn."""
+    if not is_agent_home(home):
+        return seq
+    first_seq = home.db.read_int(
+        "SELECT min(seq) FROM (SELECT seq FROM turn_cause CROSS JOIN item ON item.id = subject"
+        " WHERE turn_cause.state NOT IN ('handled', 'dropped') AND turn_cause.state <> 'passive'"
+        " AND stream_row_id = ?1"
+        " UNION ALL SELECT seq FROM item WHERE row_id > ?2 AND stream_row_id = ?1)",
+        stream_row_id,
+        home.state.get(state_keys.TURN_ITEM_CURSOR),
+    )
+    return min(seq, first_seq - 1) if first_seq else seq
+
+
 def find_host_folder(folder: str | None) -> str | None:
     """Return the identity directory of an agent's host, or None for any other peer's directory."""
     if folder is not None:

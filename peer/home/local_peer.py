@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
 MAX_OFFLINE_AGING_MS = 7 * DAY_MS  # The most that a home ages while its machine is off.
+_TICK_TOLERANCE_MS = 60_000
 _IDENTITY_FILES = (DATABASE_FILE, "key", "identity.json", SETTINGS_FILE)
 
 
@@ -205,6 +206,18 @@ class LocalPeer:
             return clock.monotonic_ms() - state.get(state_keys.LAST_MONOTONIC_MS)
         elapsed_ms = max(clock.wall_ms() - state.get(state_keys.LAST_WALL_MS), 0)
         return min(elapsed_ms, MAX_OFFLINE_AGING_MS) if state.get(state_keys.LAST_BOOT_ID) else 0
+
+    def record_return(self) -> int:
+        """Return when the peer's latest absence ended, or 0. Requires a transaction.
+
+        It was absent if it has missed two ticks, whether it was off, asleep or restored.
+        """
+        state = self.home.state
+        now_ms = self.clock.wall_ms()
+        active_at = max(state.get(state_keys.TICK_STARTED_AT), state.get(state_keys.RETURNED_AT))
+        if active_at and now_ms - active_at > 2 * self.next_tick_ms + _TICK_TOLERANCE_MS:
+            state.put(state_keys.RETURNED_AT, now_ms)
+        return state.get(state_keys.RETURNED_AT)
 
     @property
     def age_ms(self) -> int:

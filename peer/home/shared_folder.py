@@ -346,3 +346,8 @@ def _exit_when_stalled(share: WatchdogShare) -> None:
     share.on_fatal_stall(text)
     # A normal exit would hang, because a thread inside a dead mount never returns.
     os._exit(5)
+
+
+def set_aside(directory: str, path: str, entropy: Entropy) -> None:
+    """Hide an entry of the shared folder in a directory, or raise `ShareError`."""
+    FolderShare(directory, "", lambda: entropy.random_bytes(4).hex()).set_aside(path)

@@ -537,7 +537,8 @@ def register_peer(
         home.problems.resolve("relocation", clock.wall_ms())
     with get_batching(share).batch():
         peer_folder.ensure_peer_folders(share, identity.name)
-        publish_card(identity, share, signer, clock, next_signer, host)
+        predecessor = home.state.get(state_keys.PREDECESSOR_KEY) if host else None
+        publish_card(identity, share, signer, clock, next_signer, host, predecessor)
 
 
 @record

@@ -413,6 +413,17 @@ def classify(peer: LocalPeer, author: str, key: str | None = CURRENT_KEY) -> Par
     return build_classifier(peer).classify(author, key)
 
 
+def may_inherit_agent(roster: Roster, old_host: str, new_host: str) -> bool:
+    """Return whether a machine may get the agents of another one, which may be revoked."""
+    return roster.have_same_user(old_host, new_host)
+
+
+def is_from_owner(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether the local peer's user has written a received message in person."""
+    is_personal = not (message.auto or message.agent)
+    return is_personal and classify(peer, message.author, message.key) in OWNERS
+
+
 def list_own_machines(peer: LocalPeer) -> list[str]:
     """Return the short names of the local user's other machines, except muted ones."""
     return build_classifier(peer).list_own_machines()

@@ -87,7 +87,7 @@ class SenderFilter:
         """Return the `details` that say what a decision about a sender covers."""
         return {
             "agent": self._address.partition("@")[0],
-            "sender": [sender.name, sender.host, sender.reuse_count],
+            "sender": [sender.name, sender.reuse_count],
             "rights": self.rights,
         }
 

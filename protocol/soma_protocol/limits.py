@@ -75,6 +75,7 @@ earlier_epochs_max = 64
 capabilities_max = 32
 members_max = 1_000  # Per cluster.
 member_keys_max = 16
+handled_ids_max = 1_000
 member_roles_max = 16
 tickets_max = 128  # Per roster.
 join_request_bytes_max = 2 * 1024

@@ -421,6 +421,26 @@ class UserDecision:
     reason: Line = ""
 
 
+@record(kw_only=True)
+class Handled:
+    """The body that tells an agent's new key which of the author's messages need no turn."""
+
+    kind: ClassVar[str] = "handled"
+    ids: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)]
+
+
+@record(kw_only=True)
+class Handover:
+    """The body of a user's request that the agent with `key` stop and send its final copy.
+
+    With `needs_folder`, an agent that has done so also removes its directory in the shared folder.
+    """
+
+    kind: ClassVar[str] = "handover"
+    key: wire.Key
+    needs_folder: bool = False
+
+
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -443,6 +463,8 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Sharing,
         PendingApprovals,
         UserDecision,
+        Handled,
+        Handover,
     )
 }
 

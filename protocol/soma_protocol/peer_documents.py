@@ -152,6 +152,7 @@ class Card:
         encryption: The X25519 public key for encrypting messages to the peer.
         compromised: True if the previous key may have been stolen (CARD-5).
         host: Set if the peer asks to join as an agent (CARD-6).
+        predecessor: For an agent that moves, the latest key of its name (HOSTED-11).
     """
 
     type: Literal["soma/card/1"] = CARD
@@ -165,6 +166,7 @@ class Card:
     encryption: Key | None = None
     compromised: bool | None = None
     host: HostEndorsement | None = None
+    predecessor: Key | None = None
 
 
 def endorse_agent(card: Card, host_name: str, host_signer: Signer) -> Card:

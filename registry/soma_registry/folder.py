@@ -273,6 +273,12 @@ class FolderShare:
                         0o1777 if shared and is_last else 0o755,
                     )
 
+    def set_aside(self, path: str) -> None:
+        """Give an entry a hidden name. Its parent's owner can, even if it is another account's."""
+        *folders, name = check_path(path)
+        with translating_os_errors(path), self._new_resolver() as resolver:
+            self._rename(resolver.resolve(folders), name, f".{name}.old-{self._nonce()}")
+
     def _new_resolver(self) -> PathResolver:
         return PathResolver(self.root, self.by_descriptor)
 

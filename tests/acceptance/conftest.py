@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import pytest
@@ -14,7 +15,9 @@ collect_ignore_glob = [] if "ACCEPTANCE_DIRECTORY" in os.environ else ["test_*.p
 
 
 @pytest.fixture(scope="session")
-def site() -> Site:
+def site() -> Iterator[Site]:
     from tests.acceptance.machines import Site  # noqa: PLC0415 - too slow for every test run
 
-    return Site()
+    site = Site()
+    yield site
+    site.close()

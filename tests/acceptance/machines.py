@@ -235,6 +235,16 @@ class Site:
         )
         run_as_root("/usr/sbin/sshd", "-f", base / "sshd_config")
 
+    def close(self) -> None:
+        """End cron and the git host. The namespace of `isolate.sh` shows no others."""
+        end_processes(
+            lambda: [
+                process
+                for process in psutil.process_iter(["name"])
+                if process.info["name"] in ("cron", "sshd") and is_running(process)
+            ]
+        )
+
     def install(self, package: str | Path) -> Path:
         """Install a Python package with pipx, and return the directory of its commands."""
         locations = [f"PIPX_HOME={self._base}/pipx", f"PIPX_BIN_DIR={self._base}/bin"]
@@ -243,9 +253,9 @@ class Site:
 
     def create_folder(self, *users: User) -> Path:
         """Return the path for a network on a drive that only these users can read and write."""
-        drive = self._base / "drive"
-        run_as_root("groupadd", "--users", ",".join(user.name for user in users), "drive")
-        run_as_root("install", "-d", "-g", "drive", "-m", "2770", drive)
+        drive = self._base / f"drive-{users[0].name}"
+        run_as_root("groupadd", "--users", ",".join(user.name for user in users), drive.name)
+        run_as_root("install", "-d", "-g", drive.name, "-m", "2770", drive)
         return drive / "net"
 
     def create_remote(self, name: str) -> str:

@@ -45,6 +45,8 @@ from soma_protocol.messages import (
     Endorsement,
     Erasure,
     Escalation,
+    Handled,
+    Handover,
     Insight,
     Item,
     ItemHead,
@@ -126,6 +128,8 @@ BODIES: tuple[Body, ...] = (
     Copies(items=({},)),
     Sharing(version=1),
     PendingApprovals(ciphertext="AAAA"),
+    Handled(ids=("a" * 26,)),
+    Handover(key="A" * 43),
     UserDecision(id="a" * 16, digest="0" * 64, asked_at="2026-09-21T14:13:20Z", is_approved=True),
 )
 

@@ -39,6 +39,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.agents.turns.succession import is_in_doubt
 from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.exports import name_readers
 from peer.bus.mail.sender import find_message
@@ -115,7 +116,10 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         now=format_timestamp(turn.started_at),
         causes=[
             TurnCause.from_row(
-                row | _describe_request(requests.get(row["id"])) | _describe_run(peer, row)
+                row
+                | _describe_request(requests.get(row["id"]))
+                | _describe_run(peer, row)
+                | _describe_doubt(peer, turn)
             )
             for row in json.loads(turn.causes)
         ],
@@ -146,6 +150,10 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
 def _describe_request(request: TurnMessage | None) -> Row:
     """Return the further fields of a cause that is a continued message, or else none."""
     return {"text": request.text, "message": request.to_json()} if request else {}
+
+
+def _describe_doubt(peer: LocalPeer, turn: TurnRecord) -> Row:
+    return {"may_be_begun": True} if is_in_doubt(peer, turn.journal_id) else {}
 
 
 def _describe_run(peer: LocalPeer, row: Row) -> Row:

@@ -91,6 +91,7 @@ class TurnCause(TypedRow):
         trigger: `slot`, `when`, `watch` or `manual`.
         due_at: The time of the slot or of the event.
         is_continued: Whether an earlier turn has served the run.
+        may_be_begun: For any kind, whether the agent's previous machine may have worked on it.
     """
 
     kind: str
@@ -101,6 +102,7 @@ class TurnCause(TypedRow):
     trigger: str | None = None
     due_at: str | None = None
     is_continued: bool = False
+    may_be_begun: bool = False
 
     @property
     def message(self) -> TurnMessage | None:

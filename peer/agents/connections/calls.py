@@ -5,7 +5,7 @@ A read is sent as it is. A changing call is first compared with the stored ones 
 1. If an identical call is open, in any journal, the caller gets its state, and awaits it.
 2. If an earlier attempt has made an identical one, the caller gets its result, once.
 3. It is held if the owner has not permitted it, or if it could repeat an earlier call in other
-   words.
+   words, or one of the agent's previous machine.
 4. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
    is done, unknown, or was never sent.
 """
@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from peer.agents.connections.absence import read_orders
 from peer.agents.connections.approvals import (
     MAX_HELD_CHARS,
     announce_calls,
@@ -32,6 +32,7 @@ from peer.agents.connections.secrets import mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
     MAX_JOURNAL_CHARS,
+    MAY_BE_MADE,
     await_call,
     describe_outcome,
     find_withdrawal_reason,
@@ -57,10 +58,10 @@ from peer.agents.definition.config import Connection
 from peer.agents.journal.store import JournalStore
 from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.turns.succession import is_in_doubt
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.text import truncate
-from peer.trust.governance.refresh import read_local_documents
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
@@ -161,7 +162,7 @@ class ConnectionClient:
                 return CallResult("done", **self._send(call, "")._asdict())
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
-        _read_orders(agent)
+        read_orders(agent)
         with agent.home.transaction():
             stored = self._store_call(call, attempt)
         reply = _NO_REPLY
@@ -179,7 +180,7 @@ class ConnectionClient:
             self._connect()
         except NotSentError as error:
             problem = str(error)
-        _read_orders(agent)
+        read_orders(agent)
         with agent.home.transaction():
             call = agent.home[CallStore].find(call_id)
             if call is None or call.state != "approved" or not may_send(agent):
@@ -309,6 +310,7 @@ class ConnectionClient:
         turn = self._require_turn(attempt)
         is_allowed = is_permitted(agent, self._connection, call)
         reason = _REWORDED if self._could_repeat(call, turn, attempt) else ""
+        reason = MAY_BE_MADE if is_in_doubt(agent, turn.journal_id) else reason
         is_held = bool(reason) or not is_allowed
         if is_held and len(format_call(call)) > MAX_HELD_CHARS:
             raise UsageError(
@@ -394,12 +396,6 @@ class ConnectionClient:
         if isinstance(value, list | tuple):
             return list(map(self._mask_values, value))
         return self._mask(value) if isinstance(value, str) else value
-
-
-def _read_orders(agent: LocalPeer) -> None:
-    """Apply a halt that has arrived since the last tick."""
-    with suppress(SomaError):  # Work continues during an outage of the shared folder.
-        read_local_documents(agent)
 
 
 def _get_endpoint(call: Call) -> tuple[str, str]:

@@ -22,6 +22,7 @@ from peer.trust.governance.authorization import get_authorization
 SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
 RESTART_DELAY_MS = 12_000  # The time that such a process has to take its lock.
 INTERRUPTED = "its process ended before the reply came"
+MAY_BE_MADE = "the agent's previous machine may have made this call already"
 MAX_JOURNAL_CHARS = 2_000
 _NOT_RESENT = (
     "It was sent and no reply came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
@@ -122,9 +123,11 @@ def update_calls(agent: LocalPeer) -> None:
 
 
 def may_send(agent: LocalPeer) -> bool:
-    """Return whether the agent is neither paused, halted nor removed."""
+    """Return whether the agent is neither paused, halted, moving nor removed."""
     state = agent.home.state
-    is_stopped = state.get(state_keys.AGENT_PAUSED_AT) or state.has(state_keys.HAS_LEFT)
+    is_stopped = state.get(state_keys.AGENT_PAUSED_AT) or state.has(
+        state_keys.HAS_LEFT, state_keys.HANDOVER_TO
+    )
     return not is_stopped and get_authorization(agent).may_act
 
 

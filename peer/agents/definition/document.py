@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from difflib import get_close_matches
+from functools import partial
 from itertools import starmap
 from typing import Any
 
@@ -97,6 +98,41 @@ def build_definition(request: AgentRequest, applied: bytes | None) -> Definition
         edited_keys=document.list_edited_keys(config),
         is_engine_writable=is_engine_writable,
     )
+
+
+def rebuild_config(
+    request: AgentRequest, previous: AgentConfig, applied: bytes, is_coming: Callable[[str], bool]
+) -> tuple[AgentConfig, list[str]]:
+    """Return the configuration of an agent from another machine, and the things that it lacks here.
+
+    Args:
+        request: The agent and its new directory, without options.
+        previous: Its configuration on the other machine.
+        applied: The content of `agent.toml` that yielded it, or b"" if there is none.
+        is_coming: Returns whether the file or folder at an absolute path is about to be created.
+
+    Raises:
+        UsageError: The definition is invalid, or unsafe on this machine.
+    """
+    applied = applied or _Document(request._replace(previous=previous), b"").render()
+    document = _Document(request, applied)
+    config = document.parse_config()
+    config = replace(config, engines=previous.engines)  # The default engine is chosen only once.
+    paths.check_unconfined_paths(request, config)
+    checks: list[Callable[[], object]] = [
+        partial(key.check, getattr(config, key.field), request)
+        for key in list_keys().values()
+        if getattr(config, key.field) and key.field != "function"
+    ]
+    checks += (partial(each.check_runner, config, request) for each in list_hooks(DefinitionHooks))
+    missing = [path for path in paths.list_missing_paths(config) if not is_coming(path)]
+    problems = [f"this machine lacks {path}" for path in missing]
+    for check in checks:
+        try:
+            check()
+        except UsageError as error:
+            problems.append(str(error))
+    return config, problems
 
 
 class _Document:
@@ -209,8 +245,8 @@ class _Document:
             )
         return names
 
-    def build_config(self, applied: bytes | None) -> AgentConfig:
-        """Return the checked configuration. `applied` is as in `build_definition`."""
+    def parse_config(self) -> AgentConfig:
+        """Return the configuration without a default engine, even if its paths do not exist."""
         request = self._request
         self._check_key_names(self._values, [*self._keys, *_TABLES])
         runners = [name for name in self._values if name in self._runner_keys]
@@ -224,12 +260,22 @@ class _Document:
                 fields[key.field] = key.parse(value, request)
         routines = self._list_tables("routines", MAX_ROUTINES)
         connections = self._list_tables("connections", MAX_CONNECTIONS)
-        config = AgentConfig(
+        return AgentConfig(
             directory=request.directory,
             routines=tuple(starmap(self._parse_routine, routines)),
             connections=tuple(starmap(self._parse_connection, connections)),
             **fields,
         )
+
+    def build_config(self, applied: bytes | None) -> AgentConfig:
+        """Return the checked configuration. `applied` is as in `build_definition`."""
+        request = self._request
+        config = self.parse_config()
+        for routine in config.routines:
+            if routine.watch and self._is_new(routine):
+                with self._locate_errors("routines", routine.name, "watch"):
+                    paths.require_folder(routine.watch)
+        runners = [name for name in self._values if name in self._runner_keys]
         if not runners:
             config = replace(config, engines=self._choose_engines(applied))
         is_moved = request.previous is not None and request.previous.directory != request.directory
@@ -335,6 +381,10 @@ class _Document:
             return paths.resolve_path(text, self._request.directory)
         return validate_text(text).strip()
 
+    def _is_new(self, routine: Routine) -> bool:
+        previous, directory = self._request.previous, self._request.directory
+        return not (previous and previous.directory == directory and routine in previous.routines)
+
     def _check_routine(self, routine: Routine) -> None:
         request = self._request
         with self._locate_errors("routines", routine.name):
@@ -343,8 +393,7 @@ class _Document:
         with self._locate_errors("routines", routine.name, "when"):
             if routine.when and not routine.every:
                 raise UsageError("the command has no schedule", 'add a line such as every = "5m"')
-        previous = request.previous
-        if previous and previous.directory == request.directory and routine in previous.routines:
+        if not self._is_new(routine):
             return
         with self._locate_errors("routines", routine.name, "when"):
             paths.check_condition(routine.when, request.directory)

@@ -110,6 +110,10 @@ def check_watched_folder(folder: str, request: AgentRequest) -> None:
     _check_overlap(folder, _list_secret_paths(request.host, request.name), remedy)
     if is_inside(request.directory, folder):
         raise UsageError(f"the agent works in {folder}, so each turn would cause another", remedy)
+
+
+def require_folder(folder: str) -> None:
+    """Raise `UsageError` unless a folder exists and can be read."""
     if not os.path.isdir(folder):
         raise UsageError(f"there is no folder {folder}", "create it, or correct the path")
     if not os.access(folder, os.R_OK | os.X_OK):
@@ -285,6 +289,17 @@ def _list_unconfined_paths(config: AgentConfig) -> Iterator[tuple[tuple[str, ...
             for word in _list_spellings(join_posix(text.split(os.pathsep))):
                 if os.path.isabs(word):
                     yield ("connections", connection.name, "env"), word
+
+
+def list_missing_paths(config: AgentConfig) -> list[str]:
+    """Return an agent's folders, scripts and commands' absolute paths that do not exist."""
+    named = [*config.read_folders, *(routine.watch for routine in config.routines)]
+    named += (path for key, path in _list_unconfined_paths(config) if len(key) == 1)
+    commands = [config.command, *(routine.when for routine in config.routines)]
+    commands += (join_posix(connection.mcp_command) for connection in config.connections)
+    for command in commands:
+        named += filter(os.path.isabs, _expand(split_script(command)))
+    return sorted({os.path.normpath(path) for path in named if path and not os.path.exists(path)})
 
 
 def can_write(writer: AgentConfig, path: str) -> bool:

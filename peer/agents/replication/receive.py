@@ -13,6 +13,7 @@ from peer.agents.replication.channel import Channel
 from peer.agents.replication.copies import (
     COPIES_LOCK,
     AgentCopy,
+    delete_copy,
     find_copy,
     get_copy_folder,
     list_copy_names,
@@ -52,6 +53,7 @@ def receive_copies(host: LocalPeer, *, may_write: bool = True) -> None:
     """
     if host.folder is None:
         return
+    delete_used_copies(host)
     problems = {}
     with lock.wait_for_lock(host.folder, COPIES_LOCK, lambda: None):
         for channel in _list_channels(host):
@@ -82,6 +84,16 @@ def refresh_home_copies(home: str) -> None:
                 host = open_peer(folder, identity, defer_key=True)
                 with closing(host.home):
                     refresh_copies(host)
+
+
+def delete_used_copies(host: LocalPeer) -> None:
+    """Delete the copies from which agents have moved to this machine."""
+    for name in list_copy_names(host):
+        member = get_authorization(host).find_member(name)
+        is_here = member is not None and member.active and member.host == host.name
+        # An agent that was added anew has not inherited the copy, so that stays.
+        if member and is_here and any(entry.host for entry in member.keys[-2:]):
+            delete_copy(host, name)
 
 
 def _record_problems(host: LocalPeer, errors: dict[str, SomaError]) -> None:

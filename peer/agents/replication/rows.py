@@ -38,6 +38,12 @@ TABLES = {
     ),
     # A stream tells which key has signed a message. Its counters belong to the agent's epoch.
     "incoming_stream": Table("row_id", columns=("row_id", "author", "key", "epoch", "audience")),
+    # A page tells whether its messages must be sent again after a move.
+    "outgoing_page": Table(
+        "row_id",
+        "{0}.audience <> 'all'",
+        ("row_id", "epoch", "audience", "seq", "hash", "acknowledged_at"),
+    ),
     "attachment": Table("item"),
     "erased_item": Table("hash"),
     "turn": Table("id"),
@@ -57,9 +63,13 @@ STATE_KEYS = (
     state_keys.AGENT_UNDOS,
     state_keys.HAS_LINKED_INPUT,
     state_keys.TURN_CHARTER_DIGEST,
+    state_keys.LAST_RESTRICTED_ROW_ID,
+    state_keys.IS_HANDED_OVER,
+    state_keys.DOUBT_UNTIL,
 )
 # The cursor moves with every item, so it is copied but not tracked.
 _STATE_NAMES = tuple(key.name for key in (*STATE_KEYS, state_keys.TURN_ITEM_CURSOR))
+_STATE_PREFIX = state_keys.AGENT_HOLDER.prefix  # These keys change only together with items.
 _CHANGED_KEYS = "SELECT key FROM row_change WHERE version > ? AND +table_name = ?"
 _BATCH_ROWS = 200
 
@@ -140,15 +150,20 @@ class RowStore(Store):
     def list_state(self) -> list[Row]:
         """Return the name and value of each copied key of the key-value table."""
         return self._db.read_batched(
-            "SELECT name, value FROM key_value WHERE name IN (:batch)", _STATE_NAMES
+            "SELECT name, value FROM key_value WHERE name GLOB ? OR name IN (:batch)",
+            _STATE_NAMES,
+            f"{_STATE_PREFIX}*",
         )
 
     def replace_state(self, rows: Sequence[Row]) -> None:
         """Store the result of `list_state`, after the items. Any other key is ignored."""
         self._db.write_many(
-            "DELETE FROM key_value WHERE name = ?", [(name,) for name in _STATE_NAMES]
+            "DELETE FROM key_value WHERE name GLOB ?",
+            [(name,) for name in (*_STATE_NAMES, f"{_STATE_PREFIX}*")],
         )
-        copied = [row for row in rows if row[0] in _STATE_NAMES]
+        copied = [
+            row for row in rows if row[0] in _STATE_NAMES or str(row[0]).startswith(_STATE_PREFIX)
+        ]
         self._db.write_many("INSERT INTO key_value VALUES (?, ?)", copied)
         # The newest items may not be copied, and new mail must not land behind the cursor.
         self._db.write(

@@ -6,22 +6,21 @@ The request is stored in the home of the agent's host, as which the user runs `p
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 
 from peer.agents.final_text import find_owner
-from peer.agents.peers import open_host
+from peer.agents.peers import iter_hosted_agents, open_host
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.bus.mail.send import send_items
-from peer.home.agent_facts import find_host_folder, list_agent_folders
-from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.agent_facts import find_host_folder
+from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
-from peer.home.storage.paths import read_identity
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
 from peer.trust.approvals.store import Approval
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import SomaError
 from soma_protocol.messages import Note
 
 
@@ -86,13 +85,7 @@ class RoutineApprovals(ApprovalKind):
         store_decision(self.peer, approval)
 
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredRoutine, Approval]]:
-        for folder in list_agent_folders(self.peer.folder):
-            try:
-                identity = read_identity(folder)
-                agent = open_peer(folder, identity, clock=self.peer.clock, defer_key=True)
-            except HomeError:
-                continue  # `peer status` reports a damaged agent.
-            with closing(agent.home):
-                for routine in agent.home[RoutineStore].list_all():
-                    if routine.set_by == "agent" and routine.every:
-                        yield agent, routine, _build_request(self.peer, agent, routine)
+        for agent in iter_hosted_agents(self.peer):
+            for routine in agent.home[RoutineStore].list_all():
+                if routine.set_by == "agent" and routine.every:
+                    yield agent, routine, _build_request(self.peer, agent, routine)

@@ -133,6 +133,8 @@ class RunningTurn:
         self._checked_ms = now_ms
         if not is_agent_home(peer.home) or peer.home.state.get(state_keys.AGENT_PAUSED_AT):
             return TurnResult(error=PAUSED_BY_USER, is_stopped=True)
+        if machine := peer.home.state.get(state_keys.HANDOVER_TO):
+            return TurnResult(error=f"it was stopped to move to {machine}", is_stopped=True)
         if peer.home[TurnStore].is_cancelled(self.id):
             return TurnResult(error=CANCELLED, is_stopped=True)
         with suppress(SomaError):  # The turn continues during an outage of the shared folder.

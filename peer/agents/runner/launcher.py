@@ -19,6 +19,7 @@ from peer.agents.connections import states as call_states
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import open_hosted_agent
+from peer.agents.replication.machines import exchanges_copies
 from peer.agents.routines.checks import list_due_checks, start_checks
 from peer.agents.routines.slots import collect_runs
 from peer.agents.routines.status import summarize_problems
@@ -29,7 +30,7 @@ from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
 from peer.home import lock
-from peer.home.agent_facts import find_host_folder, list_agent_folders
+from peer.home.agent_facts import find_host_folder, is_handover_due, list_agent_folders
 from peer.home.caller import TURN_VARIABLE, get_turn_path
 from peer.home.clock import sleep_ms
 from peer.home.environment import start_user_process
@@ -164,6 +165,8 @@ def is_tick_needed(peer: LocalPeer) -> bool:
         return False
     if peer.home[RoutineStore].has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
         return True
+    if is_handover_due(peer.home) and exchanges_copies(peer):
+        return not peer.home.state.has(state_keys.COPY_PROBLEM)
     if call_states.needs_tick(peer) or _is_review_due(peer):
         return True
     if list_proposals(peer, "approved") and not peer.home[TurnStore].get_running_turn():

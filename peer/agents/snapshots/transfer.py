@@ -11,7 +11,7 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from peer.agents.definition.config import load_agent_config
@@ -255,11 +255,15 @@ def restore_files(folder: str, commit: str, directory: str) -> None:
                 parent.write(name, content, files[path].mode & ~0o077)
 
 
-def read_file(folder: str, commit: str, path: str) -> bytes | None:
-    """Return the content of a file in an export, or None if it has no file at that path."""
+def read_files(folder: str, commit: str) -> Iterator[tuple[str, bytes]]:
+    """Yield the path and the content of each file in an export."""
     with open_store(folder) as store:
-        version = dict(store.list_tree(_check_id(commit), path)).get(path)
-        if version is None or not stat.S_ISREG(version.mode):
-            return None
-        (content,) = store.read_objects([version.blob])
-        return content
+        files = _list_safe_files(store, commit)
+        contents = store.read_objects([version.blob for version in files.values()])
+        yield from zip(files, contents, strict=True)
+
+
+def has_path(folder: str, commit: str, path: str) -> bool:
+    """Return whether an export has a file or a directory at a path."""
+    with open_store(folder) as store:
+        return path in dict(store.list_tree(_check_id(commit), path))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import sha256
 
-from peer.agents.turns import outcomes
+from peer.agents.turns import outcomes, succession
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.states import activate_cause, apply_event
@@ -35,6 +35,7 @@ _TITLE_CHARS = 76
 def collect_causes(peer: LocalPeer) -> None:
     """Store the causes that have arisen since the last call. Requires a transaction."""
     _follow_clock(peer)
+    succession.extend_doubt(peer)
     _collect_items(peer)
     _collect_charter_change(peer)
     for cause in list_happened_causes(peer):
@@ -257,7 +258,7 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
     """Store the cause, if any, that a trusted peer's item is."""
     store = peer.home[TurnStore]
     head = load_readable_head(message)
-    if head is None or _is_for_predecessor(peer, head.at):
+    if head is None or _skip_inherited(peer, message, head.at):
         return
     cause = Cause("message", message.id, "passive", peer.clock.wall_ms())
     cause = cause._replace(depth=head.wake_depth or 0)
@@ -281,7 +282,7 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
 def _collect_unaccepted(peer: LocalPeer, message: StoredMessage) -> None:
     """Hold a sandboxed agent's item that would otherwise be given to a turn."""
     head = load_readable_head(message)
-    if head is None or head.auto or _is_for_predecessor(peer, head.at):
+    if head is None or head.auto or _skip_inherited(peer, message, head.at):
         return
     if message.audience == ALL and message.kind in MESSAGE_KINDS:
         is_old = head.at < peer.home.state.get(state_keys.AGENT_ADDED_AT)
@@ -290,8 +291,13 @@ def _collect_unaccepted(peer: LocalPeer, message: StoredMessage) -> None:
     _withhold(peer, Cause("message", message.id, "passive", peer.clock.wall_ms()))
 
 
-def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:
-    """Return whether an item dates from a removed agent of this name. Its authors send it again."""
+def _skip_inherited(peer: LocalPeer, message: StoredMessage, sent_at_ms: int) -> bool:
+    """Return whether an item concerned only an earlier agent of this name, and tell its sender."""
+    if message.audience != ALL:
+        is_dropped = sent_at_ms < peer.home.state.get(state_keys.PREDECESSOR_REMOVED_AT)
+        if is_dropped and not message.auto:
+            succession.refuse_dropped_message(peer, message)
+        return is_dropped
     member = get_authorization(peer).member
     is_earlier = sent_at_ms < peer.home.state.get(state_keys.AGENT_ADDED_AT)
     return is_earlier and member is not None and member.reuse_count > 0

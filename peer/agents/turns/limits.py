@@ -97,8 +97,8 @@ def find_obstacle(peer: LocalPeer) -> str:
     """
     state = peer.home.state
     config = load_agent_config(peer.home)
-    if state.get(state_keys.AGENT_PAUSED_AT):
-        return PAUSED_BY_USER
+    if reason := _describe_pause(peer):
+        return reason
     if not os.path.isdir(config.directory):
         return f"its directory {config.directory} is missing; it continues when that is back"
     if state.has(state_keys.AGENT_UNFINISHED_UNDO):
@@ -118,6 +118,18 @@ def find_obstacle(peer: LocalPeer) -> str:
             f"it has taken {config.max_turns} turns within 24 hours; wait, or raise that with "
             f"`peer agent add {peer.name} --max-turns N`"
         )
+    return ""
+
+
+def _describe_pause(peer: LocalPeer) -> str:
+    state = peer.home.state
+    if machine := state.get(state_keys.HANDOVER_TO):
+        return (
+            f"it is moving to {machine}; finish that there with `peer agent move {peer.name} DIR`, "
+            f"or keep it with `peer agent resume {peer.name}`"
+        )
+    if state.get(state_keys.AGENT_PAUSED_AT):
+        return PAUSED_BY_USER
     return ""
 
 
@@ -199,10 +211,12 @@ def pause_agent(peer: LocalPeer) -> None:
 
 
 def resume_agent(peer: LocalPeer) -> int:
-    """End a pause and a backoff, and retry the failed and held causes. Return their number."""
+    """End a pause, a backoff and a handover. Retry the failed and held causes, and count them."""
     store = peer.home[TurnStore]
     with peer.home.transaction():
         peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
+        peer.home.state.put_all({state_keys.HANDOVER_TO: None, state_keys.IS_HANDED_OVER: None})
+        peer.home.state.delete(state_keys.IS_FOLDER_RELEASED)
         causes = store.list_causes("failed", "held")
         for cause in causes:
             apply_event(peer, cause._replace(depth=0, failures=0, due_at=0), "retry")

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 from peer.agents.turns.store import Cause, CauseState, TurnStore
+from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 
 MAX_CHAIN_TURNS = 10
@@ -81,6 +82,10 @@ def apply_event(peer: LocalPeer, cause: Cause, event: CauseEvent) -> Cause:
         raise ValueError(f"a cause that is {cause.state} has no event {event}")
     changed = cause._replace(state=state)
     peer.home[TurnStore].save_cause(changed)
+    is_finished_mail = cause.kind == "message" and state in ("handled", "dropped")
+    message = find_message(peer, cause.subject) if is_finished_mail else None
+    if message and message.audience == peer.address and not message.is_internal:
+        peer.home.received.schedule_receipt(message.author, is_urgent=False)  # It is processed.
     return changed
 
 

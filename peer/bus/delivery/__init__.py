@@ -4,7 +4,8 @@ Every message is delivered at least once and processed at most once.
 
 - Sending: `send` builds and signs pages, and rewrites them until `read_receipts` sees an
   acknowledgement. `upload` publishes their attachments. `pending` chooses between `send` and
-  `cross_cluster`, which nests a page in a message to a bridge.
+  `cross_cluster`, which nests a page in a message to a bridge. `agent_keys` and `resend` follow
+  an agent to its new key.
 - Receiving: `receive` reads the local inbox and `pull` reads other peers' outboxes. `verify_pages`
   checks each page, `download` fetches its attachments, `store_pages` stores it and `write_receipts`
   acknowledges it.

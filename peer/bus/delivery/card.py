@@ -22,6 +22,7 @@ def publish_card(
     clock: Clock,
     next_signer: Signer | None,
     host: tuple[str, Signer] | None = None,
+    predecessor: str | None = None,
 ) -> None:
     """Write the local peer's card (its signed name and public keys) to the shared folder.
 
@@ -33,9 +34,10 @@ def publish_card(
         next_signer: A requested replacement key. If given, the card is for that key, and `signer`
             endorses it as its successor.
         host: For an agent, the name and the key of the peer that vouches for it.
+        predecessor: For an agent that moves, the key that it replaces.
     """
     previous_signer = signer if next_signer else None
-    card = build_card(identity, next_signer or signer, clock, previous_signer, host)
+    card = build_card(identity, next_signer or signer, clock, previous_signer, host, predecessor)
     peer_folder.write_card(share, identity.name, card)
 
 
@@ -45,6 +47,7 @@ def build_card(
     clock: Clock,
     previous_signer: Signer | None,
     host: tuple[str, Signer] | None = None,
+    predecessor: str | None = None,
 ) -> bytes:
     """Return an identity's card: the signed name and public keys that a steward admits.
 
@@ -54,6 +57,7 @@ def build_card(
         clock: The source of the card's timestamp.
         previous_signer: The key that `signer` replaces, which signs the succession, or None.
         host: For an agent, the name and the key of the peer that vouches for it.
+        predecessor: For an agent that moves, the key that it replaces.
     """
     from soma_protocol.file_encryption import derive_decryption_key
 
@@ -65,6 +69,7 @@ def build_card(
         at=clock.wall_ms(),
         encryption=derive_decryption_key(signer).key,
         compromised=isinstance(signer, RecoverySigner) or None,
+        predecessor=predecessor,
     )
     if previous_signer is not None:
         card = sign_succession(card, previous_signer)

@@ -319,6 +319,9 @@ def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
     state = None if member is None else member.get_key_state(peer.signer.key)
     if member is None or state in (None, "active"):
         return None
+    if member.active and member.host:
+        problem = f"{peer.name} has moved to {member.host}"
+        return problem, f"delete its old key and secrets with `peer agent remove {peer.name}`"
     fix = (
         f"run `peer join --rekey --as {peer.name}`, then ask a steward to run `peer member admit "
         f"{peer.name} --rekey` with the fingerprint that it prints"

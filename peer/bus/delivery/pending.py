@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.bus.delivery.agent_keys import describe_holder, has_new_holder
 from peer.bus.delivery.hooks import DeliveryHooks
 from peer.bus.delivery.read_receipts import read_receipt, requeue_lost_messages
 from peer.bus.delivery.send import (
@@ -36,6 +37,7 @@ def deliver_pending(peer: LocalPeer, report: TickReport, *, is_pushing: bool = T
         is_pushing: If False, deferred writes are made only if an urgent page is written too.
     """
     batching = get_batching(peer.share)
+    _follow_agents(peer, report)
     _recheck_receipts(peer, report)
     if peer.home.state.get(state_keys.RENEWAL_DUE):
         from peer.bus.delivery import renewal
@@ -85,6 +87,20 @@ def _must_send_deferred(peer: LocalPeer, audience: str) -> bool:
         return False
     listing = sync_recipient_state(peer, audience)
     return bool(select_missing_pages(peer, peer.home.sent.list_open_pages(audience), listing))
+
+
+def _follow_agents(peer: LocalPeer, report: TickReport) -> None:
+    """Learn which messages the agents have handled, and resend the others to a new key."""
+    for address in peer.home.state.list_suffixes(state_keys.AGENT_HOLDER):
+        try:
+            if has_new_holder(peer, address):
+                from peer.bus.delivery.resend import resend_unhandled
+
+                resend_unhandled(peer, address)
+            elif address in peer.home.sent.list_busy_audiences() and describe_holder(peer, address):
+                read_receipt(peer, peer.short_name(address))
+        except ShareError as error:
+            report.problems.append(f"cannot reach {peer.short_name(address)} yet: {error}")
 
 
 def _recheck_receipts(peer: LocalPeer, report: TickReport) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from peer.bus.delivery.agent_keys import has_new_holder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -77,7 +78,9 @@ def read_receipt(peer: LocalPeer, recipient: str) -> bool:
         assert violation is not None
         _quarantine_receipt(peer, path, b"", violation, address)
         return False
-    if data == peer.home.state.get(state_keys.LAST_RECEIPT[recipient]):
+    if data == peer.home.state.get(state_keys.LAST_RECEIPT[recipient]) or has_new_holder(
+        peer, address
+    ):
         return False
     from peer.bus.delivery import remote_epochs
     from soma_protocol.peer_documents import verify_receipt

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.bus.delivery import key_state
+from peer.bus.delivery import agent_keys, key_state
 from peer.bus.delivery.read_receipts import is_acknowledged, read_receipt
 from peer.home.encryption import keyring
 from peer.home.local_peer import LocalPeer
@@ -195,6 +195,8 @@ def send_to_member(peer: LocalPeer, audience: str) -> int:
         The number of pages written.
     """
     recipient = peer.short_name(audience)
+    if agent_keys.has_new_holder(peer, audience):
+        return 0  # The next tick chooses the messages for it.
     listing = sync_recipient_state(peer, audience)
     if peer.is_encrypted and keyring.find_member_key(peer, recipient) is None:
         return 0  # The messages wait until they expire or the recipient gets a new key.
@@ -226,6 +228,7 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
     recipient = peer.short_name(audience)
     read_receipt(peer, recipient)
     _follow_key_change(peer, audience)
+    agent_keys.record_holder(peer, audience)
     own_listing = outbox.list_own_pages(
         peer.share, peer.name, recipient, key_state.build_current_epoch_filter(peer)
     )

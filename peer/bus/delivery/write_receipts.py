@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from peer.bus.delivery.key_state import pause_for_clone, reload_signing_key
 from peer.bus.delivery.progress import build_progress
+from peer.home.agent_facts import limit_to_handled
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -206,7 +207,7 @@ def _build_stream_receipt(peer: LocalPeer, stream: IncomingStream) -> StreamRece
         entry,
         received=stream.received,
         head=stream.head,
-        processed=received.get_processed_seq(stream),
+        processed=limit_to_handled(peer.home, stream.row_id, received.get_processed_seq(stream)),
         received_ranges=to_ranges(received.list_seqs_after_gap(stream)),
         refused=tuple(RefusedPage(seq=seq, rule=rule) for seq, rule in refused),
     )

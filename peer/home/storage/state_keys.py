@@ -96,6 +96,7 @@ AGE_MS = IntKey("age_ms")
 LAST_WALL_MS = IntKey("last_wall_ms")
 LAST_MONOTONIC_MS = IntKey("last_monotonic_ms")
 LAST_BOOT_ID = TextKey("last_boot_id")
+RETURNED_AT = IntKey("returned_at")  # When the peer noticed its latest absence.
 DEFERRED_PEERS = TextKey("deferred_peers")  # Unresponsive peers that are not yet reported.
 DEFERRAL_CHECKS_LEFT = IntKey("deferral_checks_left")
 
@@ -125,6 +126,7 @@ ENDED_EPOCH_HEARTBEATS = KeyFamily(TextKey, "ended_epoch_heartbeats")  # Epoch, 
 RECEIPT_RECHECK = KeyFamily(TextKey, "receipt_recheck")  # An epoch, and the checks so far.
 HAS_OUTBOX_MAIL = KeyFamily(IntKey, "has_outbox_mail")  # A flag.
 RECIPIENT_KEY = KeyFamily(TextKey, "recipient_key")  # The key that open pages are encrypted for.
+AGENT_HOLDER = KeyFamily(TextKey, "agent_holder")  # The agent's key and host that pages are for.
 INBOX_CONGESTED = KeyFamily(IntKey, "inbox_congested")  # A flag.
 DOWNLOAD_BLOCKED_TICK = KeyFamily(IntKey, "download_blocked_tick")
 UNREAD_FEED = KeyFamily(IntKey, "unread_feed")  # A flag: the next tick must read it.
@@ -198,6 +200,17 @@ COPY_PROBLEM = TextKey("copy_problem")  # Why the last one could not be sent.
 COPY_SCANNED_AT = IntKey("copy_scanned_at")  # When the agent's directory was last read for one.
 COPY_OFFER = KeyFamily(BytesKey, "copy_offer")  # The updates that are not yet acknowledged.
 COPY_MANIFEST_STAMP = KeyFamily(TextKey, "copy_manifest_stamp")  # Of the last one received.
+
+# Owned by peer.agents.moving. The families are in a machine's home, by the agent's name.
+HANDOVER_TO = TextKey("handover_to")  # The machine that has asked the agent to stop.
+IS_HANDED_OVER = IntKey("is_handed_over")  # A flag: it has stopped, so its copy is final.
+IS_FOLDER_RELEASED = IntKey("is_folder_released")  # A flag: another account needs its directory.
+PREDECESSOR_KEY = TextKey("predecessor_key")  # The key that a moved agent replaces.
+DOUBT_UNTIL = IntKey("doubt_until")  # An earlier key may have begun the work from before this time.
+DOUBT_AWAITS_ADMISSION = IntKey("doubt_awaits_admission")  # A flag: that time is not final.
+PREDECESSOR_REMOVED_AT = IntKey("predecessor_removed_at")
+AGENT_REMOVAL = KeyFamily(TextKey, "agent_removal")  # The removed key, a space and the time.
+FORMER_DIRECTORY = KeyFamily(TextKey, "former_directory")  # It has an earlier version's files.
 
 # Owned by peer.interfaces.views.
 

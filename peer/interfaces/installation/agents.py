@@ -7,7 +7,17 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from peer.agents.hosting import AgentPlan, AgentRemoval, delete_agent, open_agent, store_agent
+from peer.agents.hosting import (
+    AgentPlan,
+    AgentRemoval,
+    delete_agent,
+    get_agent_folder,
+    join_agent,
+    lock_agents,
+    open_agent,
+    store_agent,
+)
+from peer.agents.replication.receive import delete_used_copies
 from peer.home import lock, marks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
@@ -17,10 +27,11 @@ from peer.membership.stewards.signing import SigningSession
 from peer.service.scheduling import install
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.tick.agents import tick_agent
+from peer.service.tick.hosts import tick_peer
 from peer.service.tick.receiving import fetch_presence
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import SomaError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 
 @record
@@ -52,21 +63,50 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
         SomaError: See `store_agent`.
     """
     created_files, warnings = store_agent(host, plan)
-    schedule, notes = _schedule_host(host)
-    warnings += notes
+    added = _start_agent(host, plan.name, signing, is_admitted=plan.is_admitted)
+    return replace(added, created_files=created_files, warnings=warnings + added.warnings)
+
+
+def finish_move(
+    host: LocalPeer, name: str, signing: SigningSession | None, *, is_admitted: bool
+) -> AddedAgent:
+    """Put an agent into service that was restored from its copy, as `add_agent` does. Idempotent.
+
+    Args:
+        host: The peer that now hosts it.
+        name: Its name.
+        signing: A steward's session, or None if the agent is admitted or the home has no such key.
+        is_admitted: Whether the roster already lists its new key.
+
+    Raises:
+        SomaError: The shared folder cannot be written, or the admission is refused.
+    """
+    with lock_agents(host):
+        join_agent(host, name, lambda _: None)  # A kill may have prevented its card.
+    added = _start_agent(host, name, signing, is_admitted=is_admitted)
+    if added.admit_command is None:
+        delete_used_copies(host)
+        tick_peer(host)  # This machine's unhandled mail need not wait for the scheduler.
+    return added
+
+
+def _start_agent(
+    host: LocalPeer, name: str, signing: SigningSession | None, *, is_admitted: bool
+) -> AddedAgent:
+    schedule, warnings = _schedule_host(host)
     if signing is not None:
         signing.retry_on_conflict(
-            lambda: admit_peer(signing, plan.name, None, reuse=False, confirm=lambda _: False)
+            lambda: admit_peer(signing, name, None, reuse=False, confirm=lambda _: False)
         )
     admit_command = None
-    agent = open_agent(host, plan.folder)
+    agent = open_agent(host, get_agent_folder(host, name))
     with closing(agent.home):
-        if signing is None and not plan.is_admitted:
-            admit_command = f"peer member admit {plan.name} --fingerprint {agent.fingerprint}"
+        if signing is None and not is_admitted:
+            admit_command = f"peer member admit {name} --fingerprint {agent.fingerprint}"
         elif action := tick_agent(agent).required_action:
             warnings.append(action)
     _update_host(host)
-    return AddedAgent(admit_command, created_files, schedule, warnings)
+    return AddedAgent(admit_command, [], schedule, warnings)
 
 
 def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:

@@ -260,6 +260,8 @@ def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
     if applicant.host:
         text = f"{applicant.host} has added the agent {applicant.name}, which is not admitted yet"
         remedy = f"run `{applicant.command}`"
+        if applicant.member:
+            text = f"{applicant.host} asks to take over the agent {applicant.name}"
     elif not applicant.member:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
     return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import iter_hosted_agents
+from peer.agents.replication.status import find_current_copy
 from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.states import MAX_CHAIN_TURNS
@@ -25,7 +26,7 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
     for agent in agents:
         name = agent.name
         log = _suggest_command(agent, "log")
-        items = []
+        items = list(_list_move_items(peer, agent))
         if agent.failed_causes:
             count = format_count(agent.failed_causes, "message or event", "messages or events")
             text = f"{name} has set aside {count} after repeated failures"
@@ -80,6 +81,18 @@ def _list_omission_items(peer: LocalPeer) -> Iterator[ActionItem]:
         yield make_action_item(
             peer, "omission", agent.name, f"{agent.name}: {text}", remedy, severity="warn"
         )
+
+
+def _list_move_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionItem]:
+    name = agent.name
+    if agent.has_moved_away:
+        text = f"{name} has moved to {agent.machine}, and takes no turns here"
+        remedy = f"`peer agent remove {name}` deletes only its old key, log and secrets here"
+        yield make_action_item(peer, "moved_agent", name, text, remedy, severity="warn")
+    if agent.state == "offline" and find_current_copy(peer, name):
+        text = f"{name} is offline, because {agent.machine} is silent"
+        remedy = f"if that is lost, run `peer agent move {name} ~/agents/{name}`"
+        yield make_action_item(peer, "offline_agent", name, text, remedy, severity="warn")
 
 
 def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:

@@ -20,6 +20,7 @@ from peer.membership.stewards.signing import (
     load_admitted_roster,
 )
 from peer.platform.shell import quote_argument
+from peer.trust.policy import may_inherit_agent
 from soma_protocol import limits, names
 from soma_protocol.errors import (
     HumanNeededError,
@@ -160,7 +161,10 @@ def admit_peer(
     if expected_fingerprint is None and not _is_own_machine(signing, valid_roster, host):
         options = " --steward" * steward
         _check_key_confirmed(signing, member, card, key_change, confirm, options)
-    updated = apply_card(member, card, key_change)
+    if host and member and card.predecessor and not (reuse or member.get_key_state(card.key)):
+        updated = _move_agent(valid_roster, member, card, host, is_stolen=compromised)
+    else:
+        updated = apply_card(member, card, key_change)
     if host is not None:
         updated = _add_agent_role(valid_roster, updated, host)
     if steward:
@@ -171,6 +175,25 @@ def admit_peer(
         return draft, False
     changes = {name: updated} | _end_exposed_agents(draft, member, updated)
     return sign_member_changes(signing, current, draft, changes), True
+
+
+def _move_agent(
+    roster: Roster, agent: Member, card: Card, host: Member, *, is_stolen: bool
+) -> Member:
+    """Return an agent with its card's key and no role, or raise `HumanNeededError` (HOSTED-11)."""
+    if not may_inherit_agent(roster, agent.host, host.name):
+        raise HumanNeededError(
+            f"{host.name} asks to take over {agent.name}, which is not an agent of its user",
+            "do not admit it",
+        )
+    if card.predecessor != agent.keys[-1].key:
+        raise HumanNeededError(
+            f"{agent.name} got another key after {host.name} asked to take it over",
+            f"run `peer agent move {agent.name} DIR` there again",
+        )
+    left_keys = tuple(replace(entry, host=entry.host or agent.host) for entry in agent.keys)
+    agent = replace(agent, keys=left_keys, roles=())
+    return _replace_key(agent, card, "compromised" if is_stolen else "rekey")
 
 
 def _verify_host(roster: Roster, card: Card) -> Member | None:
@@ -215,10 +238,16 @@ def _end_exposed_agents(roster: Roster, before: Member | None, after: Member) ->
         return {}
     return {
         agent.name: replace(
-            agent, keys=tuple(replace(entry, state="compromised") for entry in agent.keys)
+            agent,
+            keys=tuple(
+                replace(entry, state="compromised")
+                if after.name in (agent.host, entry.host)
+                else entry
+                for entry in agent.keys
+            ),
         )
         for agent in roster.members
-        if agent.host == after.name
+        if after.name in (agent.host, *(entry.host for entry in agent.keys))
     }
 
 

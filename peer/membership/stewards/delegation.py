@@ -364,7 +364,10 @@ def revoke_keys(
 
 
 def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: str) -> list[Member]:
-    """Return the agents of the members that a revocation of `keys` within `scope` removes."""
+    """Return the agents of the members that a revocation of `keys` within `scope` removes.
+
+    An agent that has moved away is included with only the retired keys that it has left there.
+    """
     roster = load_admitted_roster(signing)
     hosts = {
         member.name
@@ -372,7 +375,12 @@ def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: st
         if "active" in map(member.get_key_state, keys)
         and scope_contains(scope, f"{member.name}@{roster.cluster}")
     }
-    return [member for member in roster.members if member.active and member.host in hosts]
+    return [
+        replace(member, keys=exposed)
+        for member in roster.members
+        if member.active
+        if (exposed := tuple(entry for entry in member.keys if hosts & {member.host, entry.host}))
+    ]
 
 
 def _keep_admitted_members(signing: SigningSession, catalog: DocumentCatalog, key: str) -> None:

@@ -26,7 +26,7 @@ from peer.bus.delivery.write_receipts import audit_own_receipt, write_due_receip
 from peer.bus.health.alerts import run_self_checks
 from peer.bus.health.liveness import update_liveness
 from peer.home import lock
-from peer.home.agent_facts import is_agent_home
+from peer.home.agent_facts import is_agent_home, is_handover_due
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
@@ -130,6 +130,7 @@ def _start_tick(peer: LocalPeer, report: TickReport) -> None:
             f"the clock is {behind_ms // 1000} s behind the last tick; check it with `peer doctor`"
         )
     with peer.home.transaction(durable=False):
+        peer.record_return()
         report.tick = state.get(state_keys.TICK) + 1
         state.put_all({state_keys.TICK: report.tick, state_keys.TICK_STARTED_AT: now_ms})
 
@@ -166,6 +167,7 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
         raise HumanNeededError(_explain_non_membership(peer))
     if authorization.withheld_orders:
         return
+    _release_folder(peer)
     key_state.detect_clone_in_heartbeat(peer)
     _restore_folders(peer, report)
     key_state.detect_clone_in_feed(peer)
@@ -179,6 +181,13 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
             "a test file read back from the shared folder differs from the one written; check "
             "the drive"
         )
+
+
+def _release_folder(peer: LocalPeer) -> None:
+    if peer.home.state.has(state_keys.IS_FOLDER_RELEASED):
+        from peer.agents.moving.handover import release_folder
+
+        release_folder(peer)
 
 
 def _follow_relocation(peer: LocalPeer) -> bool:
@@ -255,6 +264,7 @@ def _process(tick: Tick) -> None:
     from peer.service.tick.process import process_items
 
     process_items(tick.peer, tick.report, tick.refresh_permission)
+    _release_folder(tick.peer)
 
 
 def _apply_decisions(tick: Tick) -> None:
@@ -379,6 +389,10 @@ def _exchange_copies(peer: LocalPeer, report: TickReport, *, may_write: bool) ->
     try:
         if not is_agent_home(peer.home):
             receive.receive_copies(peer, may_write=may_write)
+        elif is_handover_due(peer.home):
+            from peer.agents.moving.handover import send_final_copy
+
+            send_final_copy(peer)
         elif may_write:
             send.send_copies(peer)
     except ShareUnavailableError:

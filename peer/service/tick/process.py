@@ -29,7 +29,15 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.handler import FoundInsight, Received
-from soma_protocol.messages import Copies, PendingApprovals, Question, Relay, UserDecision
+from soma_protocol.messages import (
+    Copies,
+    Handled,
+    Handover,
+    PendingApprovals,
+    Question,
+    Relay,
+    UserDecision,
+)
 from soma_protocol.page import ALL, RESTRICTED
 
 MAX_BATCH_ITEMS = 100
@@ -176,6 +184,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         from peer.bus.mail.approvals import receive_item
 
         receiver = receive_item
+    elif pending.kind in (Handled.kind, Handover.kind) and is_agent_home(peer.home):
+        from peer.agents.turns import succession
+
+        receiver = succession.receive_item
     if handler is None and receiver is None:
         return []
     problems = []

@@ -32,6 +32,7 @@ from peer.home.tick_report import TickReport
 from peer.service.tick.jobs import Tick
 from peer.service.tick.phases import run_locked_tick
 from peer.trust.governance.admissions import expects_joiners
+from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
 
@@ -66,6 +67,8 @@ def run_monitored_tick(
         if report.state != "paused" and is_agent_home(peer.home):
             from peer.agents.runner.launcher import start_turn
 
+            if report.state == "busy":  # The other tick may have yet to read a revocation.
+                refresh_documents(peer)
             start_turn(peer, AGENT_TICKER)
     finally:
         _start_background_work(Tick(peer, report, is_alone=is_alone))

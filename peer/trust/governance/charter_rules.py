@@ -35,6 +35,8 @@ from soma_protocol.messages import (
     Copies,
     Erasure,
     Escalation,
+    Handled,
+    Handover,
     Item,
     PendingApprovals,
     Request,
@@ -55,6 +57,8 @@ EXEMPT_KINDS: Final = frozenset(
         Sharing.kind,
         PendingApprovals.kind,
         UserDecision.kind,
+        Handled.kind,
+        Handover.kind,
     )
 )
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.

@@ -347,11 +347,15 @@ KeyState = Literal["active", "retired", "compromised"]
 
 @record(kw_only=True)
 class MemberKey:
-    """A member's signing key, its state, and the matching X25519 `encryption` key if known."""
+    """A member's signing key, its state, and the matching X25519 `encryption` key if known.
+
+    `host` names the machine on which an agent has left this key when it moved.
+    """
 
     key: Key
     state: KeyState = "active"
     encryption: Key | None = None
+    host: PeerName | None = None
 
 
 @record(kw_only=True)

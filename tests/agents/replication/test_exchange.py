@@ -226,7 +226,7 @@ def test_revoked_machine_is_offered_nothing_more(shop: Shop) -> None:
 def read_notes(machine: Machine, name: str) -> bytes | None:
     with machine.open(name) as host:
         copy = find_copy(host, "clerk")
-    return transfer.read_file(copy.folder, copy.commit, "NOTES.md") if copy else None
+    return dict(transfer.read_files(copy.folder, copy.commit)).get("NOTES.md") if copy else None
 
 
 @pytest.mark.integration

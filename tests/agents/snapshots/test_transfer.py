@@ -65,7 +65,7 @@ def test_files_arrive_unchanged_whatever_their_names_and_git_settings_are(
     assert set(mirror.update().omitted) == {"sub/.git"}
     assert mirror.restore() == files
     paths = ("sub/a", "sub", "none")
-    contents = [transfer.read_file(mirror.copy, mirror.commit, path) for path in paths]
+    contents = [dict(transfer.read_files(mirror.copy, mirror.commit)).get(path) for path in paths]
     assert contents == [b"1\r\n", None, None]
     monkeypatch.delattr(subprocess, "Popen")
     assert transfer.export_files(mirror.agent, 1 << 30, rescan=True).commit == mirror.commit

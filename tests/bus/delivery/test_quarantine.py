@@ -420,7 +420,16 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
     name, data, _ = network.forge_page("core", "scout", items)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
-    never_mail = {"relay", "copies", "sharing", "completion", "approvals", "decision"}
+    never_mail = {
+        "relay",
+        "copies",
+        "sharing",
+        "completion",
+        "approvals",
+        "decision",
+        "handled",
+        "handover",
+    }
     assert {message.kind for message in network.messages("scout")} == set(kinds) - never_mail
 
 

@@ -359,7 +359,8 @@ class MessageStore(Store):
     def _select_visible(self, where: str, *values: object) -> list[StoredMessage]:
         return self._select(
             "item.state <> 'cancelled'"
-            " AND item.kind NOT IN ('relay', 'copies', 'sharing', 'approvals', 'decision')"
+            " AND item.kind NOT IN ('relay', 'copies', 'sharing', 'approvals', 'decision',"
+            " 'handled', 'handover')"
             f" AND {where}",
             *values,
         )

@@ -189,6 +189,14 @@ class SentStore(Store):
         )
         return [row[0] for row in rows]
 
+    def list_busy_audiences(self) -> list[str]:
+        """Return the recipients that have acknowledged a page, but have not processed it."""
+        rows = self._db.read_cached(
+            "SELECT DISTINCT audience FROM outgoing_page WHERE processed_at IS NULL"
+            f" AND acknowledged_at IS NOT NULL AND acknowledged_at <> {WITHDRAWN}"
+        )
+        return [row[0] for row in rows]
+
     def list_waiting(self, audience: str, max_items: int) -> list[WaitingItem]:
         """Return the oldest items for a recipient (or `all`) that are not in a page yet."""
         rows = self._db.read(

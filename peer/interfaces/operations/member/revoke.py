@@ -81,7 +81,7 @@ def revoke(
         "scope": resolved_scope,
         "fingerprints": fingerprints,
         "digests": digests,
-        "agents": [agent.name for agent in agents],
+        "agents": [agent.name for agent in agents if agent.active],
         "squads_without_coordinator": squads,
         "review": names,
         "reset_command": "peer steward reset" if is_steward else None,
@@ -94,7 +94,7 @@ def revoke(
     )
     lines = [
         summary,
-        *(f"its agent {agent.name} is revoked too" for agent in agents),
+        *(f"its agent {agent.name} is revoked too" for agent in agents if agent.active),
         *_format_reverted_orders(before, after),
     ]
     if is_steward:

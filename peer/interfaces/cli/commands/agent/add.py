@@ -13,28 +13,25 @@ from peer.agents.definition.description import describe_grants, describe_routine
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
+from peer.agents.replication.copies import find_copy
 from peer.agents.workspace.omissions import list_omissions
-from peer.home.caller import require_user
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secret_formats import locate_formats
-from peer.home.storage.paths import list_identities
 from peer.home.text import format_count
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
+from peer.interfaces.cli.hosts import open_host, open_steward
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.mcp_servers import ServerImport, finish_servers
-from peer.interfaces.cli.scheduling import select_identity
-from peer.interfaces.cli.signing import open_signing, passphrase_option
+from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.agents import AddedAgent, add_agent, remove_agent
 from peer.interfaces.parameters import parse_name
-from peer.membership.stewards.signing import SigningSession
 from peer.service.tick.receiving import fetch_presence
-from soma_protocol.errors import NotFoundError
 
 
 @group.command(
@@ -94,7 +91,7 @@ def add_command(
     """
     name = parse_name(name)
     directory = None if directory is None else parse_directory(directory)
-    host = _open_host(invocation, "add agents")
+    host = open_host(invocation, "add agents")
     options = {key: value for key, value in given.items() if value not in (None, ())}
     plan = plan_agent(host, name, directory, options)
     imported = ServerImport(plan, is_wanted=import_mcp, yes=yes)
@@ -105,7 +102,7 @@ def add_command(
         changes = _describe_plan(host, plan)
         risks = [*imported.list_risks(), *_list_plan_risks(plan)]
         confirm_changes(changes, risks, yes=yes, default=True, width=80)
-    signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
+    signing = None if plan.is_admitted else open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
     servers = finish_servers(host, plan, imported, yes=yes)
@@ -146,9 +143,9 @@ def remove_command(invocation: Invocation, name: str, passphrase_file: str | Non
     Its key, its inbox and the log of its turns are deleted. The name can be added again.
     """
     name = parse_name(name)
-    host = _open_host(invocation, "remove agents")
+    host = open_host(invocation, "remove agents")
     removal = plan_removal(host, name, fetch_presence)
-    signing = _open_steward(invocation, host, passphrase_file) if removal.member_keys else None
+    signing = open_steward(invocation, host, passphrase_file) if removal.member_keys else None
     remove_agent(host, removal, signing)
     needs_steward = removal.member_keys and signing is None
     revoke_command = f"peer member revoke {name}" if needs_steward else None
@@ -159,6 +156,8 @@ def remove_command(invocation: Invocation, name: str, passphrase_file: str | Non
         "revoke_command": revoke_command,
     }
     lines = [f"{output.bold(name)} is removed"]
+    if removal.new_host:
+        lines = [f"{output.bold(name)} is removed here, and continues on {removal.new_host}"]
     if removal.directory:
         lines.append(shorten_paths(f"its files stay in {removal.directory}"))
     if removal.unanswered:
@@ -170,32 +169,6 @@ def remove_command(invocation: Invocation, name: str, passphrase_file: str | Non
         lines.append("its key is deleted here; to revoke it, run this where the steward's key is:")
         lines.append(f"  {revoke_command}")
     output.print_committed(invocation, value, lambda: lines)
-
-
-def _open_host(invocation: Invocation, action: str) -> LocalPeer:
-    if not list_identities(invocation.home, "peers"):
-        raise NotFoundError("this machine is not in a network yet", "run `peer setup` first")
-    host = invocation.open_context()
-    require_user(host.caller, action)
-    return host
-
-
-def _open_steward(
-    invocation: Invocation, host: LocalPeer, passphrase_file: str | None
-) -> SigningSession | None:
-    """Unlock a steward's key for the host's network, or return None if this home has none."""
-    stewards = [
-        identity.name
-        for _, identity in list_identities(invocation.home, "stewards")
-        if identity.network == host.identity.network
-    ]
-    if not stewards:
-        return None
-    selected = select_identity(invocation, host.identity)
-    selected.name = host.name if host.name in stewards else stewards[0]
-    signing = open_signing(selected, passphrase_file)
-    signing.unlock()  # A wrong passphrase must change nothing.
-    return signing
 
 
 def _describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
@@ -211,6 +184,8 @@ def _describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
 
 def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
     definition = plan.definition
+    if plan.previous is None and find_copy(plan.request.host, plan.name):
+        yield f"it starts without its earlier memory; `peer agent move {plan.name} DIR` keeps that"
     if definition.edited_keys:
         yield f"{DEFINITION_FILE} has edits that take effect: {', '.join(definition.edited_keys)}"
     if definition.is_engine_writable:

@@ -1,0 +1,192 @@
+"""Create an agent from its copy, under a new key.
+
+The files are written first. The database is then filled in one transaction, before the identity
+directory counts as a peer, so a kill leaves either the whole agent or none.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.agents import hosting
+from peer.agents.connections.states import MAY_BE_MADE, mark_unknown, save_call
+from peer.agents.connections.store import CallStore
+from peer.agents.definition.config import save_agent_config
+from peer.agents.definition.directory import DEFINITION_FILE, write_definition
+from peer.agents.moving import files
+from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
+from peer.agents.replication.copies import COPIES_LOCK, restore_rows
+from peer.agents.routines.folders import list_folder
+from peer.agents.routines.runs import list_open_runs
+from peer.agents.routines.store import RoutineStore
+from peer.agents.turns.states import apply_event
+from peer.agents.turns.store import TurnStore
+from peer.bus.delivery.hooks import ITEM_RECEIVERS
+from peer.bus.mail.sender import find_message
+from peer.home import keys, lock
+from peer.home.ingest import ingest_knowledge
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home, state_keys
+from peer.home.storage.mail.blobs import BLOB_FOLDER, FolderBlobStore
+from peer.home.storage.mail.lasting import LASTING_KINDS
+from peer.home.storage.mail.resending import ResendStore
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS
+from soma_protocol.errors import SomaError
+from soma_protocol.messages import KNOWLEDGE_KINDS
+from soma_protocol.page import ALL, RESTRICTED
+from soma_protocol.records import replace
+
+SENDER_TIMEOUT_MS = DAY_MS  # An inherited request waits this long for its sender's `handled`.
+
+
+def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
+    """Write an agent's files and identity from the latest copy, and let it ask to join.
+
+    Args:
+        host: The machine that takes over.
+        confirmed: The plan that the user was shown. A later copy may have arrived since.
+
+    Returns:
+        The plan that was carried out.
+
+    Raises:
+        SomaError: The grants are not the confirmed ones any more. See also `plan_move`.
+    """
+    assert host.folder is not None
+    name, directory = confirmed.member.name, confirmed.config.directory
+    with hosting.lock_agents(host), lock.wait_for_lock(host.folder, COPIES_LOCK, lambda: None):
+        member = find_movable_agent(host, name)
+        if is_restored(host, member, directory):
+            return confirmed
+        plan = plan_move(host, member, directory)
+        if _get_terms(plan) != _get_terms(confirmed):
+            raise SomaError(
+                f"the grants or the key of {name} changed while this command ran",
+                "repeat the command",
+            )
+        with host.home.transaction():
+            host.home.state.put(state_keys.FORMER_DIRECTORY[name], directory)
+        hosting.delete_identity(hosting.get_agent_folder(host, name))
+        files.write_files(plan.copy, directory, plan.conflicts, plan.backup_directory)
+        hosting.join_agent(host, name, lambda database: _fill_home(host, plan, database))
+    return plan
+
+
+def _get_terms(plan: MovePlan) -> tuple[object, ...]:
+    return plan.config, plan.approved_grants, plan.member.keys[-1].key
+
+
+def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
+    copy = plan.copy
+    folder = hosting.get_agent_folder(host, copy.name)
+    signer = keys.load_key(folder)
+    identity = replace(host.identity, name=copy.name, key=signer.key)
+    agent = LocalPeer(identity, database, host.raw_share, signer, host.clock, host.entropy, folder)
+    blobs = FolderBlobStore(os.path.join(copy.folder, BLOB_FOLDER))
+    for sha256 in filter(blobs.get_size, copy.attachments):
+        agent.blobs.put(blobs.read_chunks(sha256))
+    with database.transaction():
+        restore_rows(copy, database)
+        save_agent_config(database, plan.config)
+        database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
+        database.state.delete(state_keys.IS_HANDED_OVER)
+        database.state.begin_epoch(host.entropy.random_bytes, (*copy.earlier_epochs, copy.epoch))
+        _restore_mail(agent)
+        _restore_knowledge(agent)
+        _restore_routines(agent, plan)
+        # The conversations of engines and the requests for approval stay on the old machine.
+        database.db.write("UPDATE turn SET sessions = '{}'")
+        database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
+        if not plan.is_final:
+            _doubt_unfinished_work(agent)
+            _await_senders(agent, host, plan.member.host)
+    definition = database.state.get(state_keys.AGENT_DEFINITION)
+    if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
+        write_definition(plan.config.directory, definition)
+
+
+def _restore_mail(agent: LocalPeer) -> None:
+    """Queue the unacknowledged messages and the lasting items for the new key to sign."""
+    home = agent.home
+    home.sent.requeue_ended_epochs(home.state.earlier_epochs)
+    # Deadlines are in the old home's age, and a copy has no page's content.
+    home.db.write("UPDATE item SET due_ms = NULL WHERE due_ms IS NOT NULL")
+    for (audience,) in home.db.read("SELECT DISTINCT audience FROM outgoing_page"):
+        home[ResendStore].delete_pages(audience)
+    home.state.put(state_keys.RENEWAL_DUE, 1)
+
+
+def _restore_knowledge(agent: LocalPeer) -> None:
+    """Rebuild the knowledge that the copied items hold. The rest returns from the feeds."""
+    rows = agent.home.db.read_batched(
+        "SELECT data, audience, is_local FROM item WHERE understood AND kind IN (:batch)"
+        " AND state IN ('waiting', 'paged', 'restricted', 'processed') ORDER BY row_id",
+        sorted({*KNOWLEDGE_KINDS, *LASTING_KINDS}),
+    )
+    for data, audience, is_local in rows:
+        item = load_stored_item(data, understood=True)
+        ingest_knowledge(agent, item, RESTRICTED if item.head.restriction else audience)
+        if is_local and audience == ALL and (receiver := ITEM_RECEIVERS.load(item.head.kind)):
+            receiver(agent, item, ALL)
+
+
+def _restore_routines(agent: LocalPeer, plan: MovePlan) -> None:
+    """Ask again for the routines that await approval, and follow the watched folders."""
+    store = agent.home[RoutineStore]
+    watches = {routine.name: routine.watch for routine in plan.config.routines}
+    for routine in store.list_all():
+        if not (routine.is_approved or routine.notice):
+            notice = f"{agent.name}'s routine {routine.name} still waits; see `peer approve`."
+            store.update(routine.name, notice=notice)
+        if folder := watches.get(routine.name):
+            store.update(routine.name, watch=folder, folder_digest="", folder_error="")
+            _match_watched_files(agent, routine.name, folder)
+
+
+def _match_watched_files(agent: LocalPeer, name: str, folder: str) -> None:
+    """Recognize the seen files by path and size, since their times differ between machines."""
+    store = agent.home[RoutineStore]
+    present = list_folder(folder).signatures
+    seen = store.load_files(name)
+    for path in seen.keys() & present.keys():
+        if seen[path].split()[0] == present[path].split()[0]:
+            seen[path] = present[path]
+    for run, cause, _ in list_open_runs(agent, name):
+        paths = set((run.data or b"").decode(errors="replace").split("\n")[1:])
+        # A copy lacks an event's files, so the next check collects them again.
+        if run.folder and cause.journal_id is None and paths <= present.keys():
+            apply_event(agent, cause, "drop")
+            seen = {path: signature for path, signature in seen.items() if path not in paths}
+    store.save_files(name, seen)
+
+
+def _doubt_unfinished_work(agent: LocalPeer) -> None:
+    """Leave to the owner every call that the old machine may have made after the copy."""
+    home = agent.home
+    now_ms = agent.clock.wall_ms()
+    # The old machine's clock may have been ahead.
+    home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", now_ms)
+    home.state.put_all({state_keys.DOUBT_UNTIL: now_ms, state_keys.DOUBT_AWAITS_ADMISSION: 1})
+    if turn := home[TurnStore].get_running_turn():
+        error = "its machine was lost"
+        home[TurnStore].update_turn(turn.id, outcome="failed", ended_at=now_ms, error=error)
+    for call in home[CallStore].list_open():
+        if call.state == "held":
+            save_call(agent, call._replace(reason=MAY_BE_MADE))
+        else:
+            mark_unknown(agent, call._replace(send_count=call.send_count + 1), MAY_BE_MADE)
+
+
+def _await_senders(agent: LocalPeer, host: LocalPeer, lost_machine: str) -> None:
+    """Defer each request until its sender, if that survives, says whether it has its answer."""
+    authorization = get_authorization(host)
+    due_at = agent.clock.wall_ms() + SENDER_TIMEOUT_MS
+    for cause in agent.home[TurnStore].list_causes("pending", "waiting"):
+        message = find_message(agent, cause.subject) if cause.kind == "message" else None
+        if message is None or message.audience == ALL:
+            continue
+        sender = authorization.find_member(host.short_name(message.author))
+        if sender and sender.active and lost_machine not in (sender.name, sender.host):
+            agent.home[TurnStore].save_cause(cause._replace(due_at=due_at))

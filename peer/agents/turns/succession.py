@@ -1,0 +1,91 @@
+"""Treat the work that an agent has inherited from an earlier key of its name.
+
+Unless that key's machine has handed the agent over, it may have begun any work that was due before
+the change. Such work is *in doubt* (HOSTED-13). A request that a copy shows as unfinished may even
+have its answer, so it waits until its sender has said which messages are handled (HOSTED-10).
+
+All functions that write require a transaction.
+"""
+
+from __future__ import annotations
+
+from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
+from peer.agents.turns.store import Cause, TurnStore
+from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.escalations import compose_automatic
+from peer.trust.policy import is_from_owner
+from soma_protocol.messages import Handled, Handover, Item, Note, build_item
+from soma_protocol.records import replace
+
+_FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found within this time.
+
+
+def extend_doubt(agent: LocalPeer) -> None:
+    """Let the doubt last until the agent's admission, since its earlier key was valid so long."""
+    state = agent.home.state
+    if state.has(state_keys.DOUBT_AWAITS_ADMISSION) and (roster := get_authorization(agent).roster):
+        admitted_at = min(roster.at, agent.clock.wall_ms())
+        state.put(state_keys.DOUBT_UNTIL, max(state.get(state_keys.DOUBT_UNTIL), admitted_at))
+        state.delete(state_keys.DOUBT_AWAITS_ADMISSION)
+
+
+def is_in_doubt(agent: LocalPeer, journal_id: int) -> bool:
+    """Return whether another machine may have begun one of a journal's requests."""
+    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+    requests = agent.home[TurnStore].list_requests(journal_id) if until_ms else []
+    return any(_find_origin_ms(agent, cause) <= until_ms for cause in requests)
+
+
+def _find_origin_ms(agent: LocalPeer, cause: Cause) -> int:
+    """Return the earliest time at which a machine could have known of a request."""
+    if cause.routine:
+        sql = 'SELECT due_at - ? * ("trigger" = ?) FROM routine_run WHERE subject = ?'
+        return agent.home.db.read_int(sql, _FIRST_CHECK_MS, "watch", cause.subject)
+    message = find_message(agent, cause.subject) if cause.kind in ("message", "alert") else None
+    head = load_readable_head(message) if message else None
+    return min(cause.added_at, head.at) if head else cause.added_at
+
+
+def receive_item(agent: LocalPeer, item: Item, audience: str) -> str | None:
+    """Apply an item of the kind `handled` or `handover`, or return why it is refused."""
+    if audience != agent.address:
+        return None
+    if isinstance(item.body, Handled):
+        _release_requests(agent, item.head.author, item.body)
+        return None
+    assert isinstance(item.body, Handover)
+    if not (item.head.is_by_user and is_from_owner(agent, agent.home.messages.get(item.id))):
+        return f"message {item.id[:8]} is refused: only its owner can move an agent"
+    if item.body.key == agent.signer.key:
+        agent.home.state.put(state_keys.HANDOVER_TO, agent.short_name(item.head.author))
+        if item.body.needs_folder and agent.home.state.has(state_keys.IS_HANDED_OVER):
+            agent.home.state.put(state_keys.IS_FOLDER_RELEASED, 1)
+    return None
+
+
+def _release_requests(agent: LocalPeer, author: str, handled: Handled) -> None:
+    """End the wait of a sender's inherited requests, and drop those that are handled."""
+    if not agent.home.state.has(state_keys.DOUBT_UNTIL):
+        return
+    for cause in agent.home[TurnStore].list_causes(*UNFINISHED_REQUEST_STATES):
+        is_deferred = cause.kind == "message" and cause.due_at
+        message = find_message(agent, cause.subject) if is_deferred else None
+        if message is None or message.author != author:
+            continue
+        # The notice of a failure is a reply too, but the owner may still want another attempt.
+        if message.id in handled.ids and cause.state not in ("failed", "held"):
+            apply_event(agent, cause, "drop")
+        else:
+            agent.home[TurnStore].save_cause(cause._replace(due_at=0))
+
+
+def refuse_dropped_message(agent: LocalPeer, message: StoredMessage) -> None:
+    """Tell a sender that its message went with an agent that the owner has removed (HOSTED-5)."""
+    note = Note(text=f"{agent.name} was removed before it confirmed this. Send it again if needed.")
+    head = compose_automatic(agent, note).head
+    head = replace(head, re=message.id, thread=message.thread, depth=message.depth + 1)
+    agent.home.sent.add([build_item(head, note)], message.author, agent.clock.wall_ms())

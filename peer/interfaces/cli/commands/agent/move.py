@@ -1,0 +1,184 @@
+"""`peer agent move`: continue an agent of another machine on this one."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
+from itertools import islice
+
+import click
+
+from peer.agents import hosting
+from peer.agents.definition.config import load_agent_config
+from peer.agents.definition.connections import describe_missing_secret
+from peer.agents.definition.description import describe_grants, describe_routines, list_risks
+from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.moving.handover import request_handover, take_over_folder
+from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
+from peer.agents.moving.restore import restore_agent
+from peer.agents.replication.receive import receive_copies
+from peer.agents.turns.limits import find_obstacle
+from peer.home.environment import record_user_environment
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import load_connection_secrets
+from peer.home.text import Row, format_count, format_duration, format_timestamp
+from peer.home.validation import parse_duration_ms
+from peer.interfaces.cli.arguments import parse_directory
+from peer.interfaces.cli.commands.agent import group
+from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
+from peer.interfaces.cli.hosts import open_host, open_steward
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.signing import passphrase_option
+from peer.interfaces.formatting import output
+from peer.interfaces.installation.agents import finish_move
+from peer.interfaces.parameters import parse_name
+from soma_protocol.errors import UsageError
+
+_MAX_LISTED_FILES = 10
+
+
+@group.command(
+    "move",
+    short_help="Continue an agent of another of your machines on this one.",
+    examples=["peer agent move research ~/agents/research"],
+)
+@click.argument("name")
+@click.argument("directory", metavar="DIR")
+@click.option("--wait", metavar="TIME", help="Treat the old machine as lost after this time")
+@YES_OPTION
+@passphrase_option
+def move_command(
+    invocation: Invocation,
+    *,
+    name: str,
+    directory: str,
+    wait: str | None,
+    yes: bool,
+    passphrase_file: str | None,
+) -> None:
+    """Continue the agent NAME on this machine, with its files in DIR.
+
+    It keeps its memory, routines and waiting work, and gets a new key. Secrets do not move.
+
+    A running machine first stops the agent and sends its latest state. Otherwise the last copy is
+    used. If this command is interrupted, repeat it.
+    """
+    name = parse_name(name)
+    directory = os.path.realpath(parse_directory(directory))
+    wait_ms = None if wait is None else parse_duration_ms(wait, "--wait")
+    host = open_host(invocation, "move agents")
+    member = find_movable_agent(host, name)
+    folder = hosting.get_agent_folder(host, name)
+    plan = None
+    if not is_restored(host, member, directory):
+        receive_copies(host)
+        plan = plan_move(host, member, directory)
+        confirm_changes(
+            _describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80
+        )
+    is_admitted = plan is None and hosting.get_key_state(member, folder) == "active"
+    signing = None if is_admitted else open_steward(invocation, host, passphrase_file)
+    record_user_environment(host)
+    warnings: list[str] = []
+    if plan is not None:
+        shown = set(_list_risks(plan))
+        request_handover(host, member, wait_ms, partial(_announce_wait, member.host))
+        take_over_folder(host, member)
+        plan = restore_agent(host, plan)
+        warnings += (risk for risk in _list_risks(plan) if risk not in shown)
+        warnings += _list_warnings(plan)
+    added = finish_move(host, name, signing, is_admitted=is_admitted)
+    agent = hosting.open_agent(host, folder)
+    with closing(agent.home):
+        missing = load_agent_config(agent.home).list_missing_keys(load_connection_secrets(folder))
+        if obstacle := find_obstacle(agent):
+            warnings.append(f"{name} takes no turns yet: {obstacle}")
+    warnings += (describe_missing_secret(name, key) for key in missing)
+    for warning in (*added.warnings, *warnings):
+        output.print_warning(warning)
+    value = {
+        "name": name,
+        "host": host.name,
+        "directory": directory,
+        "missing_secrets": missing,
+        "admitted": added.admit_command is None,
+        "admit_command": added.admit_command,
+        "copy": plan and _dump_plan(plan),
+    }
+    output.print_committed(invocation, value, lambda: _format_moved(value, plan))
+
+
+def _announce_wait(machine: str, wait_ms: int) -> None:
+    output.print_note(f"waiting up to {format_duration(wait_ms / 1000)} for {machine} to hand over")
+
+
+def _describe_plan(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
+    name, machine, config = plan.member.name, plan.member.host, plan.config
+    age = format_duration(max(host.clock.wall_ms() - plan.copy.taken_at, 0) / 1000)
+    yield f"move the agent {name} from {machine} to {config.directory}, with a new key"
+    if plan.is_final or not plan.member.active:
+        yield f"use its last snapshot, which is {age} old"
+    else:
+        yield f"ask {machine} to hand it over, or else use its last snapshot, which is {age} old"
+    if plan.conflicts:
+        count = format_count(len(plan.conflicts), "differing file")
+        yield f"move {count} to {plan.backup_directory}"
+    yield from describe_grants(host, config, config)
+    yield from plan.approved_grants
+    yield from describe_routines(config)
+
+
+def _list_risks(plan: MovePlan) -> Iterator[str]:
+    machine, config = plan.member.host, plan.config
+    yield from list_risks(config)
+    listed = list(islice(plan.copy.omitted.items(), _MAX_LISTED_FILES))
+    yield from (f"the copy lacks {path} ({reason})" for path, reason in listed)
+    if count := plan.copy.omitted_count - len(listed):
+        yield f"the copy lacks {format_count(count, 'more file')}"
+    yield from plan.problems
+    if keys := ", ".join(config.list_missing_keys(())):
+        yield f"these secrets will be missing; if {machine} is lost, replace them: {keys}"
+    for connection in config.connections:
+        if connection.may_log_in:
+            yield f"any login to {connection.name} stays on {machine}; if that is lost, revoke it"
+    if not plan.is_final:
+        yield f"if {machine} is only disconnected, it may still act until it learns of the move"
+
+
+def _list_warnings(plan: MovePlan) -> Iterator[str]:
+    for hooks in list_hooks(DefinitionHooks):
+        with suppress(UsageError):  # The plan has named a missing engine.
+            yield from hooks.list_warnings(plan.config, plan.request)
+
+
+def _dump_plan(plan: MovePlan) -> Row:
+    return {
+        "machine": plan.copy.machine,
+        "taken_at": format_timestamp(plan.copy.taken_at),
+        "is_final": plan.is_final,
+        "omitted": plan.copy.omitted,
+        "problems": plan.problems,
+        "backup_directory": plan.backup_directory if plan.conflicts else None,
+    }
+
+
+def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
+    state = "is now on this machine" if value["admitted"] else "is waiting to be admitted"
+    yield f"{output.bold(value['name'])} {state}"
+    if plan is not None:
+        machine = plan.member.host
+        if plan.is_final:
+            yield f"{machine} has stopped it, and has sent its latest state"
+        else:
+            yield f"{machine} did not hand it over, so it continues from the snapshot"
+            yield f"work that {machine} may have begun needs your approval for changing calls"
+        if plan.member.active and not plan.is_final:
+            yield f"if {machine} is gone for good: peer member revoke {machine}"
+        if plan.conflicts:
+            yield shorten_paths(f"the files that differed are in {plan.backup_directory}")
+    if value["admit_command"]:
+        yield "it starts by itself once you run this where the steward's key is:"
+        yield f"  {value['admit_command']}"

@@ -1,0 +1,167 @@
+"""An agent's new key gets the work that its earlier key has left, and repeats none."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from peer import Turn
+from peer.agents.connections import absence
+from peer.agents.connections.calls import open_transport, send_approved_calls
+from peer.home.clock import SystemClock
+from soma_protocol import DAY_MS
+from tests.support.moves import Shop, list_served, take_turns
+
+pytestmark = pytest.mark.integration
+
+
+def refund(turn: Turn) -> str:
+    return turn.call("shop", "POST", "/refunds", data={})
+
+
+def cancel_order(turn: Turn) -> str:
+    return turn.call("shop", "POST", "/cancellations", data={})
+
+
+def trace(shop: Shop, message_id: str) -> list[str]:
+    events = shop.laptop("message", "trace", message_id, "--json").json["events"]
+    return [event["what"] for event in events]
+
+
+def approve_call(shop: Shop) -> None:
+    shop.ask("Cancel.")
+    take_turns(shop.server, cancel_order)
+    [request] = shop.server("approve", "--json").json
+    shop.server("approve", request["id"])
+    shop.sync()
+
+
+def send_calls(shop: Shop) -> None:
+    with shop.server.open("books") as agent:
+        send_approved_calls(agent, lambda connection: open_transport(agent, agent, connection))
+
+
+def test_replacement_without_a_copy_gets_exactly_the_unhandled_mail(shop: Shop) -> None:
+    """HOSTED-10, FORMAT-50."""
+    laptop = shop.laptop
+    shop.ask("answered")
+    [noted] = laptop("send", "books", "noted", "--json").json["ids"]
+    shop.sync()
+    assert "processed" not in trace(shop, noted)
+    take_turns(shop.server, lambda turn: "Yes." if turn.messages[0].text == "answered" else None)
+    shop.ask("acknowledged")
+    laptop("send", "books", "acknowledged note")
+    shop.sync()
+    assert "processed" in trace(shop, noted)
+    shop.ask("in transit")
+    laptop("member", "revoke", "books")
+    laptop.add_agent("books")
+    shop.ask("later")
+    assert list_served(laptop) == ["acknowledged", "acknowledged note", "in transit", "later"]
+    assert list_served(laptop) == []
+
+
+def test_mail_expires_if_another_users_agent_takes_the_name(shop: Shop) -> None:
+    """HOSTED-10."""
+    colleague = shop.laptop.invite("colleague", "--squad", "team")
+    question = shop.ask("private")
+    shop.sync()
+    shop.laptop("member", "revoke", "books")
+    shop.laptop(*colleague.add_agent("books")["admit_command"].split()[1:])
+    shop.laptop("tick")
+    assert list_served(colleague) == []
+    assert trace(shop, question) == ["queued", "expired"]
+
+
+def test_copy_that_is_older_than_an_answer_repeats_nothing(shop: Shop) -> None:
+    """HOSTED-10. The colleague is off during the move, with its answer still in the folder."""
+    colleague = shop.laptop.invite("colleague", "--mine")
+    colleague("send", "books", "theirs", "--kind", "question")
+    shop.ask("copied")
+    shop.sync()
+    with shop.lose_copies():
+        shop.ask("not copied")
+        assert len(take_turns(shop.server)) == 3
+        shop.ask("acknowledged")
+        shop.sync()
+    shop.move()
+    assert list_served(shop.laptop) == ["acknowledged"]
+    colleague("tick")
+    assert list_served(shop.laptop) == []
+    assert shop.laptop("agent", "show", "books", "--json").json["waiting"] == []
+    assert shop.list_answers() == ["acknowledged", "copied", "not copied"]
+    assert [message["text"] for message in colleague("inbox", "--json").json] == ["theirs"]
+
+
+def test_undelivered_answer_and_the_lost_machines_attachment_survive(shop: Shop) -> None:
+    shop.ask("undelivered")
+    take_turns(shop.server)
+    (shop.server.base / "bill.txt").write_text("7 euros")
+    shop.server("send", "books", "Read it.", "--attach", "bill.txt")
+    shop.server("tick")
+    shutil.rmtree(shop.laptop.share / "peers/kay/inbox")
+    shop.move()
+    contents = []
+    take_turns(
+        shop.laptop, lambda turn: contents.append(Path(turn.messages[0].attachments[0]).read_text())
+    )
+    assert (contents, shop.list_answers()) == (["7 euros"], ["undelivered"])
+
+
+def test_calls_need_approval_only_for_work_from_before_the_move(shop: Shop) -> None:
+    """HOSTED-13."""
+    approve_call(shop)
+    shop.ask("Refund.")
+    shop.move()
+    [briefing] = take_turns(shop.laptop, refund)
+    assert briefing.causes[0].may_be_begun
+    assert (len(shop.laptop("approve", "--json").json), shop.requests) == (2, [])
+    shop.ask("Refund another.")
+    [briefing] = take_turns(
+        shop.laptop, lambda turn: turn.call("shop", "POST", "/refunds", data={"n": 2})
+    )
+    assert not briefing.causes[0].may_be_begun
+    assert len(shop.requests) == 1
+
+
+def test_returning_machine_does_nothing_and_is_cleaned_up_without_harm(shop: Shop) -> None:
+    """HOSTED-15."""
+    approve_call(shop)
+    shop.ask("waiting")
+    shop.sync()
+    shop.move()
+    send_calls(shop)
+    assert (take_turns(shop.server), shop.requests) == ([], [])
+    [agent] = shop.server("agent", "list", "--json").json
+    assert (agent["machine"], agent["has_moved_away"]) == ("kay", True)
+    assert "moved_agent" in shop.server("status", "attention", "--json").stdout
+    shop.server("tick", "--all", code=6)
+    shop.server("agent", "resume", "books", code=3)
+    removed = shop.server("agent", "remove", "books", "--json").json
+    assert (removed["revoke_command"], removed["dropped_messages"]) == (None, 0)
+    assert list_served(shop.laptop) == ["waiting"]
+
+
+@pytest.mark.parametrize(("news", "minutes", "calls"), [("", 5, 1), ("tick", 1, 1), ("move", 1, 0)])
+def test_call_after_an_absence_waits_for_news(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, news: str, minutes: int, calls: int
+) -> None:
+    """HOSTED-15."""
+    approve_call(shop)
+    delays_ms = [DAY_MS]
+    wall_ms = SystemClock.wall_ms
+
+    def sleep(_: int) -> None:
+        delays_ms.append(60_000)
+        if news == "move":
+            shop.move()
+        elif news:
+            shop.laptop(news)
+
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda clock: wall_ms(clock) + sum(delays_ms))
+    monkeypatch.setattr(absence, "sleep_ms", sleep)
+    shop.server("tick")
+    send_calls(shop)
+    assert (len(delays_ms) - 1, len(shop.requests)) == (minutes, calls)
