@@ -26,12 +26,13 @@ from benchmarks.corpus import load_sentences, make_queries
 from benchmarks.measure import Target, compare
 from benchmarks.process_usage import adopt_orphans, list_tree, measure_usage
 from peer.agents.journal.store import ITEM, JournalStore
+from peer.agents.memory.retention import QUESTION_NODE_DAYS
 from peer.agents.turns.store import Cause, TurnStore
 from peer.home.storage import Home, open_home_in, state_keys, statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.paths import select_identity
 from peer.home.version import PEER_COMMAND
-from soma_protocol import canonical
+from soma_protocol import DAY_MS, canonical
 from tests.support.polling import wait_until
 
 ROUNDS = 10
@@ -63,6 +64,7 @@ class _Owner:
         self.run("init", str(top / "net"), "--no-passphrase", "--every", "never")
         options = ("--run", "echo Nine.", "--max-turns", "1000", "--yes")
         self.run("agent", "add", "clerk", str(top / "clerk"), *options)
+        self.run("knowledge", "add", "The shop opens at nine.")
         self.ask()
 
     def add_laptop(self) -> None:
@@ -156,7 +158,7 @@ def _write_turn(
             f" {copied}) SELECT ?, ?, ?, ?, ?5, ?5, ?5, 0, {copied} FROM item WHERE id = ?",
             *(item_id, kind, request_id, data, at, model.id),
         )
-        if kind != "note":
+        if kind != "note" and at > question.stored_at - QUESTION_NODE_DAYS * DAY_MS:
             home.db.write(
                 "INSERT INTO node (id, at, data, kind, author, audience, received_day)"
                 " SELECT ?, ?, ?, kind, author, audience, received_day FROM node WHERE id = ?",

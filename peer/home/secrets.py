@@ -339,9 +339,13 @@ def _search_directory(root: str, max_directories: int) -> Sequence[str]:
     directories = [root]
     for directory in directories:
         with suppress(OSError), os.scandir(directory) as entries:
-            for entry in entries:
+            listed = list(entries)
+            # One test of all names rules out most directories, and each message comes here.
+            names = "/".join([entry.name for entry in listed]).lower()
+            has_candidate = any(part in names for part in _FILE_NAME_PARTS)
+            for entry in listed:
                 if not entry.is_dir(follow_symlinks=False):
-                    if is_environment_file(entry.name):
+                    if has_candidate and is_environment_file(entry.name):
                         paths.append(entry.path)
                 elif len(directories) < max_directories and entry.name not in _SKIPPED_DIRECTORIES:
                     directories.append(entry.path)

@@ -83,8 +83,11 @@ def expand_for_index(text: str) -> str:
 
 def list_derived_words(text: str) -> list[str]:
     """Return the results of `expand_for_index` that a split at spaces and punctuation misses."""
-    if text.isascii() and not re.search(r"_|[A-Z](?<=\w.)", text):
-        return []
+    # Most words are letters in lower case, and splitting them would take most of the time.
+    words = text.split()
+    text = " ".join(
+        [each for each in words if "_" in each or not (each.isascii() and each[1:].islower())]
+    )
     plain = set(re.findall(rf"(?:[^\W_]|[{_UNSPACED}])+", text))
     return [word for word in expand_for_index(text).split() if word not in plain]
 

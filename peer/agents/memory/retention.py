@@ -18,6 +18,7 @@ from peer.home.storage.mail.erasures import strip_content
 from peer.home.storage.mail.retention import AgeCutoff
 from soma_protocol import DAY_MS
 
+QUESTION_NODE_DAYS = 14
 _OPEN_CAUSES = "FROM turn_cause WHERE turn_cause.state NOT IN ('handled', 'dropped')"
 _IS_NEEDED = (
     f"item.id IN (SELECT subject {_OPEN_CAUSES} UNION SELECT subject FROM turn_cause"
@@ -57,11 +58,29 @@ def prune_history(agent: LocalPeer, usual: AgeCutoff) -> int:
         f" WHERE item.id = attachment.item AND row_id <= ? AND {_IS_MAIL} AND NOT {_IS_NEEDED})",
         usual.item_row_id,
     )
+    _prune_question_nodes(agent)
     kept_sql = f"(row_id > {last_row_id} AND {_IS_REMEMBERED}) OR {_IS_NEEDED}"
     unread = home.retention.prune_items(usual, kept_sql)
     if home[MemoryStore].exists():
         home[MemoryStore].prune(last_row_id)
     return unread
+
+
+def _prune_question_nodes(agent: LocalPeer) -> None:
+    """Remove the direct questions to an agent and its answers from its knowledge, once settled.
+
+    They remain as mail. In the graph, each would slow down every search for insights.
+    """
+    rows = agent.home.db.read(
+        "SELECT id FROM node WHERE received_day < ?1 AND ((kind = 'question' AND audience = ?2)"
+        " OR (kind = 'answer' AND author = ?2 AND audience NOT IN ('all', 'restricted')))"
+        " AND NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.row_id = edge.source"
+        " WHERE edge.target = node.id AND (later.kind <> 'answer' OR later.audience = 'all'))",
+        agent.home.state.age_days - QUESTION_NODE_DAYS,
+        agent.address,
+    )
+    for (item_id,) in rows:
+        agent.home.nodes.discard(item_id)
 
 
 def _forget_mail(agent: LocalPeer, last_row_id: int) -> None:

@@ -170,8 +170,8 @@ class TurnStore(Store):
     def count_open_questions(self) -> int:
         """Count the questions to the agent that it has not settled."""
         return self._db.read_int(
-            "SELECT count(*) FROM turn_cause JOIN item ON item.id = subject"
-            f" WHERE {_UNFINISHED} AND turn_cause.kind = 'message' AND item.kind = 'question'"
+            "SELECT count(*) FROM turn_cause CROSS JOIN item ON item.id = subject"
+            f" WHERE {_UNFINISHED} AND +turn_cause.kind = 'message' AND item.kind = 'question'"
             " AND turn_cause.state <> 'passive'"
         )
 

@@ -179,14 +179,37 @@ class NodeStore(Store):
             kinds: The item kinds to include.
             max_nodes: The maximum number of nodes.
         """
-        condition = f"kind IN ({', '.join(map(repr, kinds))})"
         if author is not None:
-            return self._select_nodes(
-                f"author = ? AND {condition} ORDER BY row_id DESC LIMIT ?", author, max_nodes
-            )
+            condition = "author = ? AND kind = ? ORDER BY row_id DESC LIMIT ?"
+            nodes = [
+                node
+                for kind in kinds
+                for node in self._select_nodes(condition, author, kind, max_nodes)
+            ]
+            return sorted(nodes, key=lambda node: -node.row_id)[:max_nodes]
+        condition = f"kind IN ({', '.join(map(repr, kinds))})"
+        if Insight.kind not in kinds:
+            condition += " AND kind <> 'insight'"  # This selects the partial index `node_kind`.
         return self._select_nodes(
             f"{build_round_robin_clause(condition)} ORDER BY row_id DESC", max_nodes
         )
+
+    def list_questions(self, first_day: int, max_nodes: int, except_to: str) -> list[KnowledgeNode]:
+        """Return recent questions, selected from all authors in round-robin order, newest first.
+
+        Args:
+            first_day: The home's age in days from which they count.
+            max_nodes: The maximum number of nodes.
+            except_to: A full address, or "". Other peers' direct questions to it are left out.
+        """
+        # Row ids increase with time, so older nodes need not be scanned.
+        is_question = "kind = 'question' AND kind <> 'insight'"
+        condition = (
+            f"{is_question} AND (audience <> ?2 OR author = ?2) AND row_id > coalesce((SELECT"
+            f" row_id FROM node WHERE {is_question} AND received_day < ?1 ORDER BY 1 DESC), 0)"
+        )
+        clause = build_round_robin_clause(condition, "?3")
+        return self._select_nodes(f"{clause} ORDER BY row_id DESC", first_day, except_to, max_nodes)
 
     def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
         """Return the sorted topics of each node, by row id."""

@@ -447,6 +447,8 @@ CREATE TABLE node (
     supporter_count INTEGER NOT NULL DEFAULT 0
 );
 CREATE INDEX node_kind ON node (kind, row_id) WHERE kind <> 'insight';
+CREATE INDEX node_insight ON node (row_id) WHERE kind = 'insight';
+CREATE INDEX node_author_kind ON node (author, kind);
 CREATE INDEX node_author ON node (author, row_id);
 -- The local peer's opinions are read whenever an insight is evaluated.
 CREATE INDEX node_opinion ON node (author, row_id) WHERE kind IN ('dispute', 'endorsement');

@@ -257,15 +257,19 @@ class QuestionHistory:
         }
 
 
-def list_recent_questions(peer: LocalPeer) -> list[QuestionHistory]:
-    """Return the questions that are still followed up, newest first."""
+def list_recent_questions(peer: LocalPeer, *, with_direct: bool = True) -> list[QuestionHistory]:
+    """Return the questions that are still followed up, newest first.
+
+    Those that others have sent to this peer alone are included only `with_direct`.
+    """
     threads: dict[str, _Thread] = {}
     first_day = peer.home.state.age_days - limits.question_open_days
-    nodes = peer.home.nodes.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
+    nodes = peer.home.nodes.list_questions(
+        first_day, MAX_QUESTIONS, "" if with_direct else peer.address
+    )
     return [
         QuestionHistory(peer, node, threads)
         for node in filter_by_squads(peer.home, list_own_squads(peer), nodes)
-        if node.received_day >= first_day
     ]
 
 

@@ -80,7 +80,8 @@ class _FollowUp:
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
         self._report_counts: dict[str, int] = {}
         self._is_blocked = False
-        self.questions = history.list_recent_questions(peer)
+        # The only step for a direct question to this peer is to offer a new insight.
+        self.questions = history.list_recent_questions(peer, with_direct=has_news)
         # Many questions have no reply or retraction, and their threads need not be loaded.
         ids = [question.id for question in self.questions]
         self._touched_ids = peer.home.messages.find_with_replies(ids)

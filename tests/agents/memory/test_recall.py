@@ -241,3 +241,12 @@ def test_age_deletes_nothing_within_the_limit(clerk: Clerk, keep_days: int, step
     clerk.team.run(3, step_days * DAY_MS)
     assert clerk.recalls() == clerk.recalls("Booked") == (not keep_days)
     assert clerk.has_on_disk(b"zyzx") == clerk.has_on_disk(b"by thursday") == (not keep_days)
+
+
+def test_question_and_answer_stay_recalled_when_they_leave_the_knowledge(clerk: Clerk) -> None:
+    """PAST-6."""
+    clerk.action = lambda turn: "Thursday."
+    [question_id] = clerk.team.api().send("clerk", "Which printer?", kind="question").ids
+    clerk.team.run(3, 10 * DAY_MS)
+    assert clerk.team["clerk"].home.nodes.get(question_id) is None
+    assert sorted(clerk.ask()) == ["Thursday.", "Which printer?"]
