@@ -28,7 +28,7 @@ from soma_protocol.errors import HomeError
 from soma_protocol.page import ALL
 from soma_protocol.words import split_query
 
-MAX_RANKED_MATCHES = 200_000  # Ranking takes about 3 µs for each.
+MAX_RANKED_MATCHES = 30_000  # Ranking takes several microseconds for each.
 _MAX_WORDS = 128
 # These are stop words in questions about code, but not in "Who works in May?".
 _EVERYDAY_WORDS = r"\b(?:may|won(?!['\u2019])|work(?:s|ing)?)\b"

@@ -216,3 +216,15 @@ def test_move_that_is_killed_at_each_step_is_finished_by_repeating_it(
     assert list_key_states(shop) == ["retired", "active"]
     assert list_served(shop.laptop) == shop.list_answers() == ["copied", "in transit"]
     assert (shop.laptop.base / "books/NOTES.md").read_text() == "Birch costs 14."
+
+
+def test_moved_agent_recalls_its_mail_and_notes(shop: Shop) -> None:
+    """PAST-1."""
+    for text in (INSIGHT, "Hello."):
+        shop.ask(text)
+        take_turns(shop.server, lambda turn: "Noted.")
+    shop.sync()
+    shop.move()
+    shop.ask("When does Birch deliver?")
+    [briefing] = take_turns(shop.laptop)
+    assert {row.text for row in briefing.memories} >= {INSIGHT, "Birch costs 14."}
