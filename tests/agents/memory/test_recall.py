@@ -15,6 +15,7 @@ from peer.agents.memory import indexing
 from peer.agents.memory.passages import split_text
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from soma_protocol import DAY_MS
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 pytestmark = pytest.mark.costly
@@ -248,5 +249,5 @@ def test_question_and_answer_stay_recalled_when_they_leave_the_knowledge(clerk: 
     clerk.action = lambda turn: "Thursday."
     [question_id] = clerk.team.api().send("clerk", "Which printer?", kind="question").ids
     clerk.team.run(3, 10 * DAY_MS)
-    assert clerk.team["clerk"].home.nodes.get(question_id) is None
+    assert homes.get_node(clerk.team["clerk"], question_id) is None
     assert sorted(clerk.ask()) == ["Thursday.", "Which printer?"]
