@@ -154,9 +154,10 @@ def _match_watched_files(agent: LocalPeer, name: str, folder: str) -> None:
         if seen[path].split()[0] == present[path].split()[0]:
             seen[path] = present[path]
     for run, cause, _ in list_open_runs(agent, name):
-        paths = set((run.data or b"").decode(errors="replace").split("\n")[1:])
+        event = store.find_run(run.subject) or run  # The list has no data.
+        paths = set((event.data or b"").decode(errors="replace").split("\n")[1:])
         # A copy lacks an event's files, so the next check collects them again.
-        if run.folder and cause.journal_id is None and paths <= present.keys():
+        if run.folder and paths and cause.journal_id is None and paths <= present.keys():
             apply_event(agent, cause, "drop")
             seen = {path: signature for path, signature in seen.items() if path not in paths}
     store.save_files(name, seen)

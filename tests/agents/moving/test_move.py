@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from datetime import timedelta
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.hosting import join_agent
+from peer.agents.routines.files import collect_files
 from peer.bus.mail.send import send_items
 from peer.home.storage import Home, state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -80,6 +82,32 @@ def test_living_machine_hands_over_all_open_work(shop: Shop) -> None:
     [briefing] = take_turns(laptop)
     assert not briefing.causes[0].may_be_begun
     assert ["Order 7." in answer for answer in shop.list_answers()] == [True]
+
+
+def test_moved_agent_recalls_its_mail_and_gets_only_unhandled_files(shop: Shop) -> None:
+    scans = shop.server.base / "scans"
+    scans.mkdir()
+    (scans / "old.txt").write_text("1")
+    file = shop.directory / "agent.toml"
+    file.write_text(f"{file.read_text()}[routines.scan]\ntext = 'File.'\nwatch = '{scans}'\n")
+    shop.server.add_agent("books")
+    shop.ask("The plumber comes on Tuesday.")
+    take_turns(shop.server, lambda _: str((shop.directory / "NOTES.md").write_text("Changed.")))
+    (scans / "waiting.txt").write_text("2")
+    with shop.server.open("books") as agent:
+        collect_files(agent, "scan", lambda _: None)
+    shop.sync()
+    os.utime(scans / "old.txt", (1, 1))
+    shop.move()
+    with shop.laptop.open("books") as agent:
+        collect_files(agent, "scan", lambda _: None)
+    hits: list[str] = []
+    [briefing] = take_turns(
+        shop.laptop, lambda turn: hits.extend(hit.text for hit in turn.search("plumber"))
+    )
+    assert [Path(path).name for path in briefing.messages[0].attachments] == ["waiting.txt"]
+    assert briefing.causes[0].may_be_begun
+    assert any("Tuesday" in text for text in hits)
 
 
 def test_move_uses_the_applied_definition_and_names_what_is_missing(shop: Shop) -> None:

@@ -51,7 +51,8 @@ def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str
         return {"done": "is done", "failed": "has failed", "cancelled": "was cancelled"}.get(
             state, ""
         )
-    return "" if is_being_added else "does not exist: adding it was interrupted, or it was deleted"
+    reasons = "adding it was interrupted, it was deleted, or you have moved since"
+    return "" if is_being_added else f"does not exist on this machine: {reasons}"
 
 
 def find_agent_folder(host: LocalPeer, name: str) -> str | None:

@@ -175,6 +175,7 @@ def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
         else:
             yield f"{machine} did not hand it over, so it continues from the snapshot"
             yield f"work that {machine} may have begun needs your approval for changing calls"
+            yield "each waiting request continues once its sender's machine has seen the move"
         if plan.member.active and not plan.is_final:
             yield f"if {machine} is gone for good: peer member revoke {machine}"
         if plan.conflicts:
