@@ -6,11 +6,10 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice, zip_longest
 
 from peer.agents.briefing.models import TurnBriefing, TurnMemory
-from peer.agents.definition.directory import CHECKLIST_FILE
+from peer.agents.definition.directory import CHECKLIST_FILE, INSTRUCTION_FILES, SKILLS_FOLDER
 from peer.agents.memory.indexing import index_files, index_history
 from peer.agents.memory.search import iter_memories, select_words
 from peer.agents.memory.store import PassageFilter
-from peer.agents.workspace.layout import INSTRUCTION_FILES, SKILLS_FOLDER
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
 from soma_protocol.records import replace

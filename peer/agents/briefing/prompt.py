@@ -29,6 +29,7 @@ from peer.agents.connections.states import format_call
 from peer.agents.connections.store import CALL
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
+from peer.agents.definition.directory import find_notes
 from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.runs import HEARTBEAT
@@ -36,7 +37,6 @@ from peer.agents.routines.status import RoutineStatus, format_local_time, format
 from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import TurnRecord
-from peer.agents.workspace.layout import find_notes
 from peer.agents.workspace.store import ProposedChange
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

@@ -23,6 +23,29 @@ NOTES_FILE = "NOTES.md"
 MAX_CHECKLIST_BYTES = 8_000
 MAX_DEFINITION_BYTES = 64 * 1024
 SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.
+INSTRUCTION_FILES = ("IDENTITY.md", "SOUL.md", "GOALS.md", "AGENTS.md")
+SKILLS_FOLDER = "skills"
+SKILL_FILE = "SKILL.md"
+# These stay notes even if they are imported, or the agent could not remember anything.
+MAIN_NOTES = (NOTES_FILE, "MEMORY.md", "memory.md", "memories/MEMORY.md", "memory/MEMORY.md")
+# OpenClaw and Hermes have the agent write the further ones, so they are notes unless imported.
+NOTE_FILES = (*MAIN_NOTES, "USER.md", "memories/USER.md", "TOOLS.md")
+NOTE_FOLDERS = ("memory", "memories")
+
+
+def find_notes(directory: str) -> list[str]:
+    """Return the existing note files, beginning with the main one, which need not exist."""
+    names = [name for name in NOTE_FILES if os.path.isfile(os.path.join(directory, name))]
+    return names if names and names[0] in MAIN_NOTES else [NOTES_FILE, *names]
+
+
+def list_entries(directory: str, name: str = "") -> list[os.DirEntry[str]]:
+    """Return the sorted entries of a subdirectory, or none if it cannot be listed."""
+    try:
+        with os.scandir(os.path.join(directory, name)) as entries:
+            return sorted(entries, key=lambda entry: entry.name)
+    except OSError:
+        return []
 
 
 def read_beginning(directory: str, name: str, max_bytes: int) -> str:

@@ -102,6 +102,40 @@ class DefinitionHooks:
         return ()
 
 
+class Omission(NamedTuple):
+    """A file, skill or scheduled job that turns do not use, or use only in part.
+
+    Attributes:
+        subject: Its path in the directory, or a phrase that names it. An agent may have chosen it.
+        problem: The rest of the sentence that starts with the subject.
+        remedy: The fix.
+        is_minor: Whether the owner may well want it so, in which case `peer status` is silent.
+    """
+
+    subject: str
+    problem: str
+    remedy: str
+    is_minor: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.subject} {self.problem}; {self.remedy}"
+
+
+class WorkspaceHooks:
+    """An extension's reader of agents' directories. Paths are relative, and have slashes."""
+
+    def list_omissions(self, config: AgentConfig, *, with_minor: bool) -> Iterable[Omission]:
+        """Return the omissions of an engine's prompt. The minor ones can be slow to find."""
+        return ()
+
+    def list_instructions(self, config: AgentConfig) -> Iterable[str]:
+        """Return the paths of the instruction files and skills that are in use."""
+        return ()
+
+    def check_edit(self, config: AgentConfig, path: str, previous: str, content: str) -> None:
+        """Raise `UsageError` if a file's new content would give a model more or less than that."""
+
+
 def parse_grants(values: Sequence[str]) -> list[str]:
     """Return the distinct values of a repeatable option, which `none` empties."""
     return [] if list(values) == [NO_GRANTS] else list(dict.fromkeys(values))

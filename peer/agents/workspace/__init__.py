@@ -1,6 +1,5 @@
 """The instructions, skills and notes in an agent's directory.
 
-layout     The names of those files, and the hooks of the extension that reads them for a model.
 omissions  The files, skills and scheduled jobs that an agent's turns do not use.
 edits      Check a change to the instructions, and write it as a diff.
 store      The states of the changes that an agent has proposed.
@@ -8,4 +7,5 @@ proposals  Propose a change, ask the owner, and apply it.
 
 *Instructions* and skills have the owner's authority, so a sandboxed engine cannot write them.
 *Notes* are the agent's to write, so a model gets them only as data. No file is both.
+`peer.agents.definition.directory` has their names.
 """

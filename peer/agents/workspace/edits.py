@@ -14,13 +14,15 @@ import re
 from typing import NamedTuple
 
 from peer.agents.definition.config import AgentConfig
-from peer.agents.definition.directory import CHECKLIST_FILE, MAX_CHECKLIST_BYTES, read_checklist
-from peer.agents.workspace.layout import (
+from peer.agents.definition.directory import (
+    CHECKLIST_FILE,
     INSTRUCTION_FILES,
+    MAX_CHECKLIST_BYTES,
     SKILL_FILE,
     SKILLS_FOLDER,
-    WorkspaceHooks,
+    read_checklist,
 )
+from peer.agents.definition.hooks import WorkspaceHooks
 from peer.home.extension_points import list_hooks
 from peer.home.text import HIDDEN_CHARACTERS, format_count
 from peer.platform.untrusted_files import open_untrusted_file
@@ -134,7 +136,7 @@ def check_edit(config: AgentConfig, edit: Edit) -> EditPlan:
     if len(plan.after.encode()) > max(max_bytes, len(plan.before.encode())):
         raise UsageError(f"{edit.path} would exceed {max_bytes:,} bytes", "shorten it first")
     for hooks in list_hooks(WorkspaceHooks):
-        hooks.check_edit(config, edit.path, plan.after)
+        hooks.check_edit(config, edit.path, plan.before, plan.after)
     return plan
 
 

@@ -15,10 +15,11 @@ from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import (
     CHECKLIST_FILE,
     MAX_CHECKLIST_BYTES,
+    list_entries,
     read_beginning,
     read_checklist,
 )
-from peer.agents.workspace.layout import Omission, WorkspaceHooks, list_entries
+from peer.agents.definition.hooks import Omission, WorkspaceHooks
 from peer.home.extension_points import list_hooks
 from peer.home.schedule import NEVER
 from peer.home.text import Row, one_line
@@ -45,7 +46,7 @@ _FRAMEWORK_FILES = {
 
 def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omission]:
     """Return an agent's omissions as its directory is now, the minor ones last or not at all."""
-    omissions = []
+    omissions: list[Omission] = []
     for hooks in list_hooks(WorkspaceHooks) if config.engines else ():
         omissions += hooks.list_omissions(config, with_minor=with_minor)
     omissions += _check_checklist(config)

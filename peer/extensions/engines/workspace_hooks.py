@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
-from peer.agents.workspace.edits import read_content
-from peer.agents.workspace.layout import Omission, WorkspaceHooks
+from peer.agents.definition.hooks import Omission, WorkspaceHooks
 from peer.extensions.engines.turns.workspace import Workspace
 from soma_protocol.errors import UsageError
 
@@ -22,7 +21,7 @@ class EngineWorkspaceHooks(WorkspaceHooks):
         workspace = Workspace(config.directory)
         return [*map(workspace.resolve, [*workspace.instructions, *workspace.skills])]
 
-    def check_edit(self, config: AgentConfig, path: str, content: str) -> None:
+    def check_edit(self, config: AgentConfig, path: str, previous: str, content: str) -> None:
         before = Workspace(config.directory)
         after = Workspace(config.directory, {path: content})
         # The agent may have written the imported file, which the diff does not show.
@@ -30,7 +29,7 @@ class EngineWorkspaceHooks(WorkspaceHooks):
             raise UsageError(f"the change would import {min(imported)}", "propose the text itself")
         if not config.engines or path == CHECKLIST_FILE:
             return
-        is_longer = len(content) > len(read_content(config.directory, path))
+        is_longer = len(content) > len(previous)
         known = {omission.subject for omission in before.omissions} - {path if is_longer else ""}
         for omission in after.omissions:
             is_order = omission.subject in (path, *before.instructions, *before.skills)

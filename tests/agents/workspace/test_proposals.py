@@ -14,9 +14,9 @@ from peer.agents.turn import run_turn_in_process
 from peer.agents.workspace import proposals
 from peer.platform import untrusted_files
 from peer.trust.approvals.decisions import decide, list_pending
-from peer.trust.approvals.store import ApprovalStore
 from soma_protocol.errors import SecretError, UsageError
 from tests.support.agent_machines import create_laptop
+from tests.support.moves import open_shop, take_turns
 from tests.support.turns import OWNER, Team
 
 SKILL = "skills/shop/refund/SKILL.md"
@@ -163,12 +163,25 @@ def test_failed_write_is_reported_and_can_be_approved_again(shop: Shop) -> None:
     assert shop.list_outcomes() == [("applied", "")]
 
 
-def test_host_that_lacks_the_request_gets_it_from_the_agent(shop: Shop) -> None:
-    shop.propose()
-    with shop.owner.home.transaction():
-        shop.owner.home[ApprovalStore].delete(kind="proposed_change")
-    shop.team.run()
-    assert len(list_pending(shop.owner)) == 1
+@pytest.mark.integration
+def test_applied_and_waiting_changes_survive_the_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def propose(turn: Turn) -> None:
+        for text in ("Be kind.", "Be fair."):
+            turn.propose("AGENTS.md", text)
+
+    with open_shop(tmp_path, monkeypatch) as machines:
+        machines.ask("Do better.")
+        take_turns(machines.server, propose)
+        machines.server("approve", machines.server("approve", "--json").json[0]["id"])
+        machines.sync()
+        machines.sync()
+        machines.move()
+        machines.laptop("tick")
+        [request] = machines.laptop("approve", "--json").json
+        machines.laptop("approve", request["id"])
+        assert (machines.laptop.base / "books/AGENTS.md").read_text() == "Be kind.\nBe fair.\n"
 
 
 @pytest.mark.posix

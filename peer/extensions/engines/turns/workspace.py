@@ -16,17 +16,17 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePath
 
-from peer.agents.definition.directory import CHECKLIST_FILE
-from peer.agents.workspace.layout import (
+from peer.agents.definition.directory import (
+    CHECKLIST_FILE,
     INSTRUCTION_FILES,
     MAIN_NOTES,
     NOTE_FILES,
     NOTE_FOLDERS,
     SKILL_FILE,
     SKILLS_FOLDER,
-    Omission,
     list_entries,
 )
+from peer.agents.definition.hooks import Omission
 from peer.extensions.engines.catalog import list_equipment_paths
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,

@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from peer.agents.workspace.layout import SKILL_FILE
+from peer.agents.definition.directory import SKILL_FILE
 from peer.extensions.tasks.equipment.skill_approval import (
     approve_skill,
     read_skill_file,

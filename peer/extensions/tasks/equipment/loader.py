@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import field
 from typing import NamedTuple
 
-from peer.agents.workspace.layout import SKILL_FILE
+from peer.agents.definition.directory import SKILL_FILE
 from peer.extensions.engines.catalog import list_equipment_paths
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,

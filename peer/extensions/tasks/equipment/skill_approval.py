@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import unicodedata
 
-from peer.agents.workspace.layout import SKILL_FILE
+from peer.agents.definition.directory import SKILL_FILE
 from peer.extensions.engines.skill_format import SkillError, parse_skill
 from peer.extensions.tasks.wire import tasks
 from peer.home.secrets import find_secret

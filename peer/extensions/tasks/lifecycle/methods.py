@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
-from peer.agents.workspace.layout import SKILL_FILE
+from peer.agents.definition.directory import SKILL_FILE
 from peer.extensions.engines.skill_format import (
     MAX_SKILL_BYTES,
     SkillDocument,
