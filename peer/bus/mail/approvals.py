@@ -207,10 +207,10 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenRequ
     store = peer.home[ApprovalStore]
     new = message.new
     for copy in store.select(kind=REMOTE_KIND):
-        is_replaced = new is not None and new.id == copy.id
-        if copy.details["host"] == host and (is_replaced or copy.id not in message.ids):
+        is_replaced = new is not None and new.id == copy.id  # Its agent may have a new host.
+        if is_replaced or (copy.details["host"] == host and copy.id not in message.ids):
             store.delete(kind=REMOTE_KIND, subject=copy.subject)
-    if new is not None:
+    if new is not None and not store.select(id=new.id, state="open"):
         details = {"host": host, "key": key, "kind": new.kind, "is_cut": new.is_cut}
         store.save(
             Approval(

@@ -122,15 +122,17 @@ def build_request(
     id = canonical.encode_base32(digest.digest())[:ID_CHARS]
     at = format_timestamp(peer.clock.wall_ms())
     new = Approval(id, kind, subject, digest.hexdigest(), text=text, at=at, details=details or {})
-    request = next(iter(peer.home[ApprovalStore].select(id=id)), new)
+    request = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind)), new)
     return replace(request, summary=summary, sender=peer.name)
 
 
 def require_approval(peer: LocalPeer, request: Approval) -> bool:
     """Return whether the user has approved a request. If it is undecided, ask the user."""
     store = peer.home[ApprovalStore]
-    if request.state == "open" and not store.select(id=request.id):
+    if request.state == "open" and not store.select(id=request.id, kind=request.kind):
         with peer.home.db.atomic():
+            # The agent that asks may have moved here from a machine that cannot withdraw its copy.
+            store.delete(id=request.id, kind=REMOTE_KIND)
             if not store.select(id=request.id):  # The user may just have decided.
                 store.save(request)
                 request_update(peer)
