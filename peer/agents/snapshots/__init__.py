@@ -8,6 +8,8 @@
     undo      Take back a turn's changes.
     transfer  Export a snapshot to the owner's other machines, and restore it there.
 
+`self_running` sets aside the files of a sandboxed turn that would run unasked.
+
 git never sees the directory. This package reads it without following links and passes on the bytes,
 so no repository, configuration, `.gitignore` or `.gitattributes` has any effect.
 """

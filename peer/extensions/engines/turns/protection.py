@@ -3,7 +3,7 @@
 A sandbox protects a path by mounting it read-only, which needs a file or a directory there. A
 missing one therefore gets an empty placeholder for the duration of the turn. A symbolic link cannot
 be mounted, so its target is protected, and the link is put back if it was replaced. The files that
-would run from any other path are set aside afterwards; see `self_running`.
+would run from any other path are set aside afterwards; see `peer.agents.snapshots.self_running`.
 
 Placeholders and links are recorded first, outside the directory. After a kill, the next tick undoes
 them before anything reads the directory.
@@ -17,20 +17,18 @@ import os
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
 from peer.agents.definition.directory import CHECKLIST_FILE, DEFINITION_FILE
-from peer.agents.snapshots.tracking import report_set_aside
-from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.engines.turns.self_running import (
+from peer.agents.snapshots.self_running import (
     Baseline,
     record_baseline,
     set_aside,
     set_aside_new_files,
 )
+from peer.extensions.engines.catalog import list_programs
+from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.turns.workspace import list_skill_directories
 from peer.home.storage.paths import write_private
 
@@ -134,9 +132,8 @@ def restore_directory(folder: str) -> None:
     if not record.exists():
         return
     missing, dot_files, links, directory, baseline = json.loads(record.read_bytes())
-    report = partial(report_set_aside, folder)
     if os.path.isdir(directory) and not os.path.islink(directory):
-        set_aside_new_files(directory, Baseline(*baseline), report)
+        set_aside_new_files(folder, directory, Baseline(*baseline))
     # A program's own sandbox adds read-only placeholders, and may leave them behind too.
     for parent, earlier in dot_files.items():
         for path in set(_list_dot_files(parent)) - set(earlier):
@@ -147,8 +144,7 @@ def restore_directory(folder: str) -> None:
         if os.path.islink(path) and os.readlink(path) == links[path]:
             continue
         if os.path.lexists(path):
-            report([os.path.relpath(path, directory)])
-            set_aside(directory, os.path.relpath(path, directory))
+            set_aside(folder, directory, os.path.relpath(path, directory))
         os.symlink(links[path], path)
     record.unlink()
 

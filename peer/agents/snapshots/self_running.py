@@ -14,11 +14,12 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
 from peer.agents.snapshots.scan import GIT_SETTINGS, fold_name, make_stamp
+from peer.agents.snapshots.tracking import report_set_aside
 from peer.platform.deletion import make_accessible
 from peer.platform.untrusted_trees import OpenDirectory, open_parent, open_tree
 
@@ -151,13 +152,13 @@ def record_baseline(root: str, protected: Collection[str]) -> Baseline:
     return Baseline(protected, sorted(targets), search.digests)
 
 
-def set_aside_new_files(root: str, baseline: Baseline, report: Callable[[list[str]], None]) -> None:
+def set_aside_new_files(folder: str, root: str, baseline: Baseline) -> None:
     """Set aside each file that runs by itself and differs from a baseline (SNAPSHOT-7).
 
     Args:
-        root: The agent's directory. No process of its turn may be running.
+        folder: The agent's identity directory.
+        root: Its working directory. No process of its turn may be running.
         baseline: Its state before the turn.
-        report: Gets the relative paths before they are renamed.
 
     Raises:
         OSError: The directory cannot be searched, or a file cannot be renamed.
@@ -169,13 +170,19 @@ def set_aside_new_files(root: str, baseline: Baseline, report: Callable[[list[st
             path for path, digest in search.digests.items() if baseline.digests.get(path) != digest
         ]
         if paths or search.deep_paths:
-            report([*paths, *search.deep_paths])
+            report_set_aside(folder, [*paths, *search.deep_paths])
         for path in paths:
-            set_aside(root, path)
-        starts += [set_aside(root, path, is_moved_up=True) for path in search.deep_paths]
+            _rename(root, path)
+        starts += [_rename(root, path, is_moved_up=True) for path in search.deep_paths]
 
 
-def set_aside(root: str, path: str, *, is_moved_up: bool = False) -> str:
+def set_aside(folder: str, root: str, path: str) -> None:
+    """Report and set aside one relative path, as `set_aside_new_files` does."""
+    report_set_aside(folder, [path])
+    _rename(root, path)
+
+
+def _rename(root: str, path: str, *, is_moved_up: bool = False) -> str:
     """Rename an entry, or move it to the top of `root`, and return its new name."""
     with open_tree(root) as top, open_parent(root, path) as (parent, name):
         target = top if is_moved_up else parent
