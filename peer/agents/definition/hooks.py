@@ -132,6 +132,10 @@ class WorkspaceHooks:
         """Return the paths of the instruction files and skills that are in use."""
         return ()
 
+    def list_loaded_texts(self, config: AgentConfig) -> Iterable[str]:
+        """Return the instructions and notes as far as an engine's prompt has them."""
+        return ()
+
     def check_edit(self, config: AgentConfig, path: str, previous: str, content: str) -> None:
         """Raise `UsageError` if a file's new content would give a model more or less than that."""
 

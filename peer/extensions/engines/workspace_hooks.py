@@ -21,6 +21,10 @@ class EngineWorkspaceHooks(WorkspaceHooks):
         workspace = Workspace(config.directory)
         return [*map(workspace.resolve, [*workspace.instructions, *workspace.skills])]
 
+    def list_loaded_texts(self, config: AgentConfig) -> list[str]:
+        workspace = Workspace(config.directory)
+        return [*workspace.instructions.values(), *workspace.notes.values()]
+
     def check_edit(self, config: AgentConfig, path: str, previous: str, content: str) -> None:
         before = Workspace(config.directory)
         after = Workspace(config.directory, {path: content})

@@ -87,6 +87,7 @@ class Workspace:
     Attributes:
         instructions: The text of each instruction file, by its path.
         skills: The description of each skill, by its path.
+        notes: The text of each note, by its path.
         sources: The paths that must not change, including those that do not exist.
         omissions: The files that are cut or left out.
     """
@@ -99,7 +100,7 @@ class Workspace:
         self.omissions: list[Omission] = []
         self._directory = os.path.realpath(directory)
         self._drafts = drafts or {}
-        self._notes: dict[str, str] = {}
+        self.notes: dict[str, str] = {}
         self._other_notes: list[str] = []
         self._cut_notes: dict[str, int] = {}  # The size in bytes that would fit.
         self._skill_files: list[str] = []
@@ -121,7 +122,7 @@ class Workspace:
 
     def format_notes(self) -> Iterator[str]:
         """Yield the sections with the agent's notes, and with the names of its other Markdown."""
-        for path, text in self._notes.items():
+        for path, text in self.notes.items():
             section = "# Your notes\n" + quote_untrusted(f"{_format_path(path)}:\n{text}")
             if path in self._cut_notes:
                 section += (
@@ -362,7 +363,7 @@ class Workspace:
             if data and data not in contents.values():
                 contents[path] = data
             elif not data and len(self.omissions) > omission_count:
-                self._notes[path] = "[This is a link or unreadable; put a regular file there]"
+                self.notes[path] = "[This is a link or unreadable; put a regular file there]"
         # One busy day must not make the agent condense its long-term notes.
         logs = {path: contents.pop(path) for path in latest if path in contents}
         reserved_bytes = min(sum(map(len, logs.values())), budget_bytes // 4)
@@ -373,10 +374,10 @@ class Workspace:
         """Keep as much of the end of each note as fits, and return the bytes used."""
         share = _compute_share(contents.values(), budget_bytes)
         for path, data in contents.items():
-            self._notes[path] = _decode(data[-share:])
+            self.notes[path] = _decode(data[-share:])
             if len(data) > share:
                 # Half of a line can say the opposite of the whole, so the cut is marked.
-                self._notes[path] = f"[…]{self._notes[path]}"
+                self.notes[path] = f"[…]{self.notes[path]}"
                 self._cut_notes[path] = share
                 remedy = "each turn is asked to condense it, or you can shorten it"
                 self._omit(path, f"is cut to its last {share:,} bytes", remedy)
