@@ -20,7 +20,7 @@ import pytest
 from benchmarks.measure import print_verdict
 from peer import Peer, Turn
 from peer.agents.replication.send import send_copies
-from peer.agents.snapshots.transfer import read_file
+from peer.agents.snapshots.transfer import read_files
 from peer.agents.turn import run_turn_in_process
 from soma_protocol import HOUR_MS
 from tests.support.agent_machines import create_laptop
@@ -79,7 +79,7 @@ def _measure_change(shop: Shop) -> None:
 
 def _check_copy(shop: Shop, name: str) -> None:
     shop.tick()
-    copied = read_file(shop.copy.folder, shop.copy.commit, name)
+    copied = dict(read_files(shop.copy.folder, shop.copy.commit))[name]
     assert copied == (shop.directory / name).read_bytes()
 
 
