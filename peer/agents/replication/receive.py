@@ -18,7 +18,12 @@ from peer.agents.replication.copies import (
     get_copy_folder,
     list_copy_names,
 )
-from peer.agents.replication.machines import COPY_PROBLEM, exchanges_copies, list_other_machines
+from peer.agents.replication.machines import (
+    COPY_PROBLEM,
+    exchanges_copies,
+    get_active_key,
+    list_other_machines,
+)
 from peer.agents.replication.send import forward_copies
 from peer.agents.replication.updates import apply_update, read_description
 from peer.home import lock
@@ -149,6 +154,12 @@ def _receive_copy(channel: Channel, *, may_write: bool) -> None:
 def _answer_manifest(channel: Channel, manifest: CopyManifest, *, may_write: bool) -> bool:
     """Apply and acknowledge a manifest's updates, and return whether all of that is done."""
     copy = find_copy(channel.peer, channel.agent)
+    is_forwarded = channel.other.name != channel.agent
+    if copy and _is_direct(channel.peer, copy) == is_forwarded:
+        # Any machine can forge what it forwards, so the agent's own updates always prevail.
+        if is_forwarded:
+            return True
+        copy = None
     if copy and copy.epoch != manifest.epoch and not _may_replace(channel, manifest, copy):
         return True
     version = copy.version if copy and copy.epoch == manifest.epoch else 0
@@ -171,6 +182,12 @@ def _answer_manifest(channel: Channel, manifest: CopyManifest, *, may_write: boo
     return may_write and version >= manifest.version
 
 
+def _is_direct(host: LocalPeer, copy: AgentCopy) -> bool:
+    """Return whether the agent itself has sent a version to this machine."""
+    member = get_authorization(host).find_member(host.name)
+    return member is not None and get_active_key(member) in copy.machine_keys
+
+
 def _may_replace(channel: Channel, manifest: CopyManifest, copy: AgentCopy) -> bool:
     """Return whether a manifest of another epoch is the agent's own, and no replay (COPY-4)."""
     return channel.other.name == channel.agent and manifest.epoch not in copy.earlier_epochs
@@ -181,5 +198,6 @@ def _check_description(
 ) -> None:
     agent = get_authorization(channel.peer).find_member(channel.agent)
     is_same = (copy.name, copy.epoch, copy.version) == (channel.agent, manifest.epoch, version)
+    is_same &= _is_direct(channel.peer, copy) == (channel.other.name == channel.agent)
     if not (is_same and agent and agent.get_key_state(copy.key)):
         raise RuleError("COPY-5", "it describes another agent or version than its manifest")

@@ -258,3 +258,26 @@ def test_copy_has_an_attachment_until_its_message_is_handled(shop: Shop, tmp_pat
     shop.server.take_turn("clerk")
     shop.tick()
     assert not list(blobs.iterdir())
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("has_copy", [True, False])
+def test_third_machine_cannot_displace_the_agents_own_copy(shop: Shop, has_copy: bool) -> None:
+    """COPY-4."""
+    spare = shop.laptop.invite("spare", "--mine")
+    shop.tick()
+    forged = replace(shop.copy, version=10**9, machine_keys=())
+    payload = updates.encode_update(shop.agent.home, forged, updates.Checkpoint())
+    if not has_copy:
+        delete_copy(shop.kay, "clerk")
+    with spare.open("spare") as thief:
+        kay = get_authorization(thief).find_member("kay")
+        assert kay is not None
+        channel = Channel(thief, kay, "clerk")
+        update = Update(base=0, version=forged.version, parts=channel.publish_parts(payload))
+        channel.publish_manifest(forged.epoch, forged.version, 1, [update])
+    shop.tick(shop.kay)
+    assert (shop.copy.version < forged.version) == has_copy
+    shop.ask("Is this newer?")
+    shop.tick()
+    assert is_current(shop)
