@@ -119,3 +119,10 @@ def test_commands_name_each_omission_until_it_is_fixed(
         file.write('[routines.daily-report]\nevery = "0 9 * * *"\ntext = "Report."\n')
     laptop("agent", "add", "clerk", "--yes")
     assert list_reported() == []
+
+
+@pytest.mark.posix
+def test_endless_chain_of_links_is_only_an_omission(tmp_path: Path) -> None:
+    for number in range(3_000):
+        (tmp_path / str(number or "memory")).symlink_to(str(number + 1))
+    assert [omission.subject for omission in Workspace(str(tmp_path)).omissions] == ["memory"]

@@ -178,7 +178,10 @@ class Workspace:
 
     def resolve(self, path: str) -> str:
         """Return a path without its links, or "" unless that lies below the directory."""
-        target = os.path.realpath(os.path.join(self._directory, path))
+        try:
+            target = os.path.realpath(os.path.join(self._directory, path))
+        except (OSError, RecursionError):  # An engine can chain links, or remove one meanwhile.
+            return ""
         relative = target.removeprefix(self._directory + os.sep)
         return "" if relative == target else relative.replace(os.sep, "/")
 
