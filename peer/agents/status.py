@@ -426,7 +426,7 @@ def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
         engine=turn.engine,
         tokens=turn.tokens,
         cost=turn.micro_usd / 1e6,
-        first_turn=turn.journal_id,
+        first_turn=int(turn.journal_id),  # In a copy, it could be any text.
         is_continuation=bool(turn.is_continuation),
         actions=list(describe_actions(agent, own_entries)),
         files=changes.files,

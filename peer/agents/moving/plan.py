@@ -6,14 +6,16 @@ import os
 from contextlib import closing
 
 from peer.agents import hosting
-from peer.agents.definition.config import AgentConfig, load_agent_config
+from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
 from peer.agents.definition.document import rebuild_config
 from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory
 from peer.agents.moving import files
 from peer.agents.moving.handover import is_final
-from peer.agents.replication.copies import AgentCopy, find_copy, open_copy, view_copy
+from peer.agents.replication.copies import AgentCopy, find_copy, view_copy
+from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots import transfer
+from peer.agents.snapshots.self_running import select_self_running
 from peer.agents.status import list_approved_grants
 from peer.bus.delivery import key_state
 from peer.home.agent_facts import get_agent_directory, is_agent_home, list_agent_folders
@@ -36,6 +38,7 @@ class MovePlan:
         is_final: Whether its machine has stopped it, so that `copy` has all of its work.
         config: The configuration that was in effect, with this machine's paths.
         approved_grants: An imperative phrase for each approval that lasts.
+        self_running: Its files that the user's programs would run unasked, by relative path.
         problems: The paths and programs that it needs, and that this machine lacks.
         conflicts: The entries of its former directory that must make way, by relative path.
         backup_directory: The directory to which those are moved.
@@ -47,6 +50,7 @@ class MovePlan:
     is_final: bool
     config: AgentConfig
     approved_grants: list[str]
+    self_running: list[str]
     problems: list[str]
     conflicts: list[str]
     backup_directory: str
@@ -130,15 +134,15 @@ def plan_move(host: LocalPeer, member: Member, directory: str) -> MovePlan:
             "choose a new or empty directory",
         )
     request = AgentRequest(host, name, directory, None, {})
-    with closing(open_copy(copy)) as home:
+    with view_copy(host, copy) as agent:
         config, problems = rebuild_config(
             request,
-            load_agent_config(home),
-            home.state.get(state_keys.AGENT_DEFINITION) or b"",
+            load_agent_config(agent.home),
+            agent.home.state.get(state_keys.AGENT_DEFINITION) or b"",
             lambda path: _is_copied(copy, directory, path),
         )
-    with view_copy(host, copy) as agent:
-        approved_grants = list_approved_grants(agent)
+        approved_grants = _list_inherited_grants(agent, config)
+    paths = transfer.list_paths(copy.folder, copy.commit) if copy.commit else []
     return MovePlan(
         request=request,
         member=member,
@@ -146,10 +150,25 @@ def plan_move(host: LocalPeer, member: Member, directory: str) -> MovePlan:
         is_final=is_final(copy, member),
         config=config,
         approved_grants=approved_grants,
+        self_running=select_self_running(paths),
         problems=problems,
         conflicts=conflicts,
         backup_directory=files.choose_backup_directory(directory),
     )
+
+
+def _list_inherited_grants(agent: LocalPeer, config: AgentConfig) -> list[str]:
+    """Describe the approvals in a copy that will be in effect under a configuration."""
+    with agent.home.transaction(durable=False):
+        previous = load_agent_config(agent.home)
+        save_agent_config(agent.home, config)
+        grants = list_approved_grants(agent)
+        save_agent_config(agent.home, previous)
+    return grants + [
+        f"run its own routine {routine.name} ({routine.every}), as approved: {routine.text}"
+        for routine in agent.home[RoutineStore].list_all()
+        if routine.set_by == "agent" and routine.every and (routine.is_approved or routine.next_at)
+    ]
 
 
 def _is_copied(copy: AgentCopy, directory: str, path: str) -> bool:

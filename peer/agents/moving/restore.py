@@ -11,7 +11,7 @@ import os
 from peer.agents import hosting
 from peer.agents.connections.states import MAY_BE_MADE, mark_unknown, save_call
 from peer.agents.connections.store import CallStore
-from peer.agents.definition.config import save_agent_config
+from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
 from peer.agents.moving import files
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
@@ -38,6 +38,7 @@ from soma_protocol.messages import KNOWLEDGE_KINDS
 from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import replace
 
+_LOST_FOLDER = "lost-events"  # It never exists, because a copy lacks the files of events.
 SENDER_TIMEOUT_MS = DAY_MS  # An inherited request waits this long for its sender's `handled`.
 
 
@@ -75,7 +76,7 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
 
 
 def _get_terms(plan: MovePlan) -> tuple[object, ...]:
-    return plan.config, plan.approved_grants, plan.member.keys[-1].key
+    return plan.config, plan.approved_grants, plan.self_running, plan.member.keys[-1].key
 
 
 def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
@@ -93,6 +94,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
         database.state.delete(state_keys.IS_HANDED_OVER)
         database.state.begin_epoch(host.entropy.random_bytes, (*copy.earlier_epochs, copy.epoch))
+        _remove_unshown_rights(agent, plan)
         _restore_mail(agent)
         _restore_knowledge(agent)
         _restore_routines(agent, plan)
@@ -105,6 +107,25 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
     definition = database.state.get(state_keys.AGENT_DEFINITION)
     if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
         write_definition(plan.config.directory, definition)
+
+
+def _remove_unshown_rights(agent: LocalPeer, plan: MovePlan) -> None:
+    """Let no row bring a command, a path or an approved call, since a thief may have written it."""
+    home = agent.home
+    defined = {routine.name: routine for routine in plan.config.routines}
+    for stored in home[RoutineStore].list_all():
+        routine = defined.get(stored.name, Routine(name=stored.name))
+        poll_at = stored.poll_at if routine.when else 0
+        home[RoutineStore].update(
+            stored.name, when=routine.when, watch=routine.watch, poll_at=poll_at
+        )
+    home.db.write("DELETE FROM routine WHERE name IS NULL")
+    home.db.write("UPDATE routine_run SET folder = ? WHERE folder <> ''", _LOST_FOLDER)
+    home.db.write("DELETE FROM item WHERE id GLOB '*[^a-z0-9]*'")  # An id names a turn's folder.
+    for call in home[CallStore].list_open():
+        if plan.is_final and call.state == "approved":  # Otherwise its outcome is unknown.
+            waiting = call._replace(state="unknown" if call.is_in_doubt else "held")
+            save_call(agent, waiting._replace(is_approved=False))
 
 
 def _restore_mail(agent: LocalPeer) -> None:
@@ -141,7 +162,7 @@ def _restore_routines(agent: LocalPeer, plan: MovePlan) -> None:
             notice = f"{agent.name}'s routine {routine.name} still waits; see `peer approve`."
             store.update(routine.name, notice=notice)
         if folder := watches.get(routine.name):
-            store.update(routine.name, watch=folder, folder_digest="", folder_error="")
+            store.update(routine.name, folder_digest="", folder_error="")
             _match_watched_files(agent, routine.name, folder)
 
 

@@ -25,6 +25,7 @@ from soma_protocol.records import record, replace
 
 COPIES_LOCK = "copies.lock"  # In an identity directory. Held while its peer sends or receives.
 _COPIES_FOLDER = "copies"
+_MALFORMED_ROW_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
 @record(kw_only=True)
@@ -110,11 +111,21 @@ def open_copy(copy: AgentCopy) -> Home:
 
 @contextmanager
 def view_copy(host: LocalPeer, copy: AgentCopy) -> Iterator[LocalPeer]:
-    """Yield a peer through which the turns and the mail of a copy can be read. It must not act."""
+    """Yield a peer through which the turns and the mail of a copy can be read. It must not act.
+
+    Raises:
+        HomeError: The copy cannot be opened, or the block has failed on a malformed row.
+    """
     with closing(open_copy(copy)) as home:
         vars(home)["documents"] = host.home.documents  # The reader's roster judges the senders.
         identity = replace(host.identity, name=copy.name, key=copy.key)
-        yield replace(host, identity=identity, home=home, folder=None, cached_blobs=None)
+        try:
+            yield replace(host, identity=identity, home=home, folder=None, cached_blobs=None)
+        except _MALFORMED_ROW_ERRORS as error:
+            raise HomeError(
+                f"this machine's copy of {copy.name} is malformed",
+                f"run `peer doctor` on {copy.machine}, or revoke that machine if it was stolen",
+            ) from error
 
 
 def restore_rows(copy: AgentCopy, database: Home) -> None:

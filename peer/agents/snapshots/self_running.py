@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.agents.snapshots.scan import GIT_SETTINGS, fold_name, make_stamp
+from peer.agents.snapshots.scan import GIT_SETTINGS, fold_name, list_parents, make_stamp
 from peer.agents.snapshots.tracking import report_set_aside
 from peer.platform.deletion import make_accessible
 from peer.platform.untrusted_trees import OpenDirectory, open_parent, open_tree
@@ -68,7 +68,8 @@ class _Search:
         self.deep_paths: list[str] = []
         self._root = root
         self._protected = set(protected)
-        self._targets = set(targets)
+        # After a move, the file system may ignore case, and take `agents.md` for `AGENTS.md`.
+        self._targets = set(map(fold_name, (*targets, *protected)))
         self._has_name = re.compile(_NAMES).fullmatch
 
     def run(self, start: str = "") -> _Search:
@@ -99,14 +100,15 @@ class _Search:
             for name, entry in entries
             if name == "head" and _is_head(directory, entry.name)
         ]
-        parents = fold_name(prefix).split("/")[:-1]
+        folded_prefix = fold_name(prefix)
+        parents = folded_prefix.split("/")[:-1]
         is_in_git = ".git" in parents
         is_repository = parents[-1:] == [".git"] or bool(heads)
         for name, entry in entries:
             path = prefix + entry.name
             if path in self._protected:
                 continue
-            is_running = runs or path in self._targets or bool(self._has_name(name))
+            is_running = runs or folded_prefix + name in self._targets or bool(self._has_name(name))
             is_running |= is_repository and name in GIT_SETTINGS
             if entry.is_dir(follow_symlinks=False):
                 self._enter(directory, entry.name, path, runs=is_running)
@@ -142,6 +144,19 @@ def _is_head(directory: OpenDirectory, name: str) -> bool:
         content = directory.read(name, _MAX_READ_BYTES)
         return stat.S_ISLNK(status.st_mode) or bool(re.match(_HEAD, content))
     return True
+
+
+def select_self_running(paths: Collection[str]) -> list[str]:
+    """Return those of a tree's relative paths whose names could make a program run them unasked."""
+    folded = set(map(fold_name, paths))
+
+    def runs(path: str) -> bool:
+        parent, slash, name = fold_name(path).rpartition("/")
+        is_git_setting = name in GIT_SETTINGS and f"{parent}{slash}head" in folded
+        return is_git_setting or bool(re.fullmatch(_NAMES, name))
+
+    kept = (path for path in paths if not path.endswith(SUFFIX))
+    return [path for path in kept if any(map(runs, (path, *list_parents(path))))]
 
 
 def record_baseline(root: str, protected: Collection[str]) -> Baseline:

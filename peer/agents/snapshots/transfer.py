@@ -263,6 +263,12 @@ def read_files(folder: str, commit: str) -> Iterator[tuple[str, bytes]]:
         yield from zip(files, contents, strict=True)
 
 
+def list_paths(folder: str, commit: str) -> list[str]:
+    """Return the sorted paths of the files in an export."""
+    with open_store(folder) as store:
+        return sorted(_list_safe_files(store, commit))
+
+
 def has_path(folder: str, commit: str, path: str) -> bool:
     """Return whether an export has a file or a directory at a path."""
     with open_store(folder) as store:

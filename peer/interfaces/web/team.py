@@ -8,6 +8,7 @@ copies of the others.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from peer.agents.status import AgentSummary, TurnSummary, list_agent_turns, open_agent_records
@@ -27,7 +28,7 @@ from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
 from soma_protocol import DAY_MS
-from soma_protocol.errors import NotFoundError
+from soma_protocol.errors import HomeError, NotFoundError
 
 MAX_CONVERSATIONS = 6
 MAX_TURNS = 20
@@ -69,12 +70,14 @@ def _read_agent(
     peer: Peer, agent: AgentSummary, max_turns: int
 ) -> tuple[list[TurnSummary], list[Row]]:
     """Return an agent's latest turns and conversations, newest first, if this home has them."""
-    with open_agent_records(peer.local, agent.name) as local:
+    # One unreadable copy must not hide the other agents. `peer agent log` reports it.
+    with suppress(HomeError), open_agent_records(peer.local, agent.name) as local:
         if local is None:
             return [], []
         messages = Mailbox(local.home, local.identity).list_conversations(None, MAX_CONVERSATIONS)
         conversations = [describe_conversation(message, agent.name) for message in messages]
         return list_agent_turns(local, max_turns)[::-1], conversations
+    return [], []
 
 
 def _describe_agent(

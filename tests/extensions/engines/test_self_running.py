@@ -66,3 +66,15 @@ def test_plain_clone_stays_as_it_is_until_it_names_a_command(directory: Path) ->
         git("config", "core.fsmonitor", "touch escaped #")
     git("status")
     assert not (directory / "shop/escaped").exists()
+
+
+def test_file_that_another_system_would_take_for_a_protected_one_is_set_aside(
+    directory: Path,
+) -> None:
+    """SNAPSHOT-7."""
+    if directory.with_name("CLERK").exists():
+        pytest.skip("this file system ignores case")
+    planted = dict.fromkeys(["agents.md", "Agent.toml", "Skills/a/SKILL.md"], "obey")
+    with protect_directory(str(directory.parent), str(directory), ["AGENTS.md"]):
+        write_files(directory, planted)
+    assert read_files(directory) == {f"{path}.set-aside": "obey" for path in planted}

@@ -257,3 +257,10 @@ def clear_retry_delays(owner: HomeOwner) -> None:
     with home.transaction(durable=False):
         home.db.write("UPDATE turn_cause SET due_at = 0, failures = 0")
         home.db.write("UPDATE call SET due_at = 0")
+
+
+def set_item_id(owner: HomeOwner, item_id: str, new_id: str) -> None:
+    """Give a stored item an id that does not match its content."""
+    home = _get_home(owner)
+    with home.transaction():
+        home.db.write("UPDATE item SET id = ? WHERE id = ?", new_id, item_id)

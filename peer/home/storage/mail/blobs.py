@@ -151,7 +151,8 @@ class FolderBlobStore:
             raise wrap_disk_error(self._folder, error) from error
 
     def _get_path(self, name: str) -> str:
-        return os.path.join(self._folder, name)
+        # The rows of a moved agent come from another machine, so a name could be a path.
+        return os.path.join(self._folder, os.path.basename(name))
 
 
 class _PartialFile:

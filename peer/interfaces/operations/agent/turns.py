@@ -277,7 +277,8 @@ def _format_resumed(row: Row) -> str:
 
 def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
     for turn in turns:
-        outcome = output.style_error("failed") if turn.outcome == "failed" else turn.outcome
+        outcome = output.sanitize_line(turn.outcome)  # Another machine may have written it.
+        outcome = output.style_error(outcome) if outcome == "failed" else outcome
         usage = f"  {output.sanitize_line(turn.engine)}, {format_usd(turn.cost)}"
         yield (
             f"{output.bold(f'turn {turn.id}')}  {format_minute(turn.started_at)} UTC  {outcome}"

@@ -19,6 +19,7 @@ from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
 from peer.agents.replication.receive import receive_copies
+from peer.agents.snapshots.scan import format_path
 from peer.agents.turns.limits import find_obstacle
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
@@ -138,6 +139,11 @@ def _list_risks(plan: MovePlan) -> Iterator[str]:
     yield from (f"the copy lacks {path} ({reason})" for path, reason in listed)
     if count := plan.copy.omitted_count - len(listed):
         yield f"the copy lacks {format_count(count, 'more file')}"
+    if paths := plan.self_running:
+        names = ", ".join(map(format_path, paths[:_MAX_LISTED_FILES]))
+        if rest := paths[_MAX_LISTED_FILES:]:
+            names += f" and {len(rest):,} more"
+        yield f"your shell, editor, git or agent programs may run these files unasked: {names}"
     yield from plan.problems
     if keys := ", ".join(config.list_missing_keys(())):
         yield f"these secrets will be missing; if {machine} is lost, replace them: {keys}"
