@@ -27,6 +27,9 @@ from peer.agents.definition.document import Definition, build_definition
 from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
 from peer.agents.peers import find_new_host
+from peer.agents.replication.copies import delete_copy, list_copy_names
+from peer.agents.replication.machines import list_other_machines
+from peer.agents.replication.send import withdraw_offers
 from peer.agents.routines.slots import sync_routines
 from peer.agents.runner.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.causes import collect_causes
@@ -132,6 +135,8 @@ class AgentRemoval:
         member_keys: Its valid keys in the roster.
         unanswered: The number of messages that it has received and not yet handled.
         new_host: The machine to which it has moved, where it is not affected, or "".
+        copy_machines: The user's other machines, which keep any copy that they have of it.
+        is_copy: Whether it is no longer a member, and this machine has only its copy.
     """
 
     name: str
@@ -140,6 +145,8 @@ class AgentRemoval:
     member_keys: list[str]
     unanswered: int
     new_host: str = ""
+    copy_machines: tuple[str, ...] = ()
+    is_copy: bool = False
 
 
 def plan_agent(
@@ -217,6 +224,17 @@ def get_key_state(member: Member | None, folder: str) -> str | None:
     """Return the state that a roster entry gives to the key of a local peer."""
     states = [member.get_key_state(key) for key in keys.list_public_keys(folder)] if member else []
     return "active" if "active" in states else next(filter(None, states), None)
+
+
+def may_replace_copies(plan: AgentPlan) -> bool:
+    """Return whether a new agent takes the name of one that the user's machines may have copied."""
+    host = plan.request.host
+    if plan.previous is not None:
+        return False
+    machines = {machine.name for machine in list_other_machines(host)}
+    member = get_authorization(host).find_member(plan.name)
+    was_copied = bool(machines and member and member.host in {host.name, *machines})
+    return was_copied or plan.name in list_copy_names(host)
 
 
 def _check_name(host: LocalPeer, roster: Roster, name: str, folder: str) -> None:
@@ -479,9 +497,12 @@ def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool
     member_keys = []
     if member is not None and member.host == host.name:
         member_keys = [entry.key for entry in member.keys if entry.state != "compromised"]
+    machines = tuple(machine.name for machine in list_other_machines(host) if member_keys)
     if folder not in list_agent_folders(host.folder):
         if member_keys:
-            return AgentRemoval(name, None, None, member_keys, 0)
+            return AgentRemoval(name, None, None, member_keys, 0, copy_machines=machines)
+        if name in list_copy_names(host) and not (member and member.active):
+            return AgentRemoval(name, None, None, [], 0, is_copy=True)
         remedy = "list the agents with `peer agent list`"
         if member is not None and member.active and member.host:
             remedy = f"run this on {member.host}, or `peer member revoke {name}` if that is lost"
@@ -498,7 +519,7 @@ def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool
                 collect_causes(agent)
         causes = agent.home[TurnStore].list_causes("pending", "waiting", "held", "failed")
     unanswered = sum(cause.kind == "message" for cause in causes)
-    return AgentRemoval(name, folder, directory, member_keys, unanswered)
+    return AgentRemoval(name, folder, directory, member_keys, unanswered, copy_machines=machines)
 
 
 def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:
@@ -512,6 +533,8 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
     Raises:
         ShareError: The shared folder cannot be written.
     """
+    if removal.is_copy:
+        delete_copy(host, removal.name)
     with host.home.transaction():
         if removal.new_host:
             host.home.state.put(state_keys.FORMER_DIRECTORY[removal.name], removal.directory)
@@ -526,6 +549,8 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
             pause_agent(agent)
             with lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None):
                 end_dead_turn(agent)  # This also cleans up its directory.
+                if removal.member_keys:  # Otherwise the files may be those of a later key.
+                    withdraw_offers(agent)
                 _withdraw(agent)
         delete_identity(removal.folder)
 

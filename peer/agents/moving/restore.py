@@ -93,6 +93,8 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         save_agent_config(database, plan.config)
         database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
         database.state.delete(state_keys.IS_HANDED_OVER)
+        # The first tick then withdraws the files that the old key has offered to this machine.
+        database.state.put(state_keys.COPY_OFFER[f"{host.name}/{copy.name}"], b"")
         database.state.begin_epoch(host.entropy.random_bytes, (*copy.earlier_epochs, copy.epoch))
         _remove_unshown_rights(agent, plan)
         _restore_mail(agent)

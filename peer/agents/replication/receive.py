@@ -26,8 +26,8 @@ from peer.agents.replication.machines import (
 )
 from peer.agents.replication.send import forward_copies
 from peer.agents.replication.updates import apply_update, read_description
-from peer.home import lock
-from peer.home.agent_facts import find_host_folder, is_agent_home
+from peer.home import keys, lock
+from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import list_identities
@@ -98,7 +98,10 @@ def delete_used_copies(host: LocalPeer) -> None:
         is_here = member is not None and member.active and member.host == host.name
         # An agent that was added anew has not inherited the copy, so that stays.
         if member and is_here and any(entry.host for entry in member.keys[-2:]):
-            delete_copy(host, name)
+            # A machine that has lost its home is still the host, but needs the copy.
+            local_keys = map(keys.list_public_keys, list_agent_folders(host.folder))
+            if any(member.keys[-1].key in each for each in local_keys):
+                delete_copy(host, name)
 
 
 def _record_problems(host: LocalPeer, errors: dict[str, SomaError]) -> None:

@@ -51,7 +51,7 @@ def read_shared_file(peer: LocalPeer, name: str) -> dict[str, Any] | list[str] |
 
     Raises:
         HumanNeededError: The caller is an agent.
-        UsageError: The path is outside the shared folder.
+        UsageError: The path is outside the shared folder, or is a file of an agent's copy.
         NotFoundError: There is no such file.
         SomaError: The file is damaged, or the peer has no key to it.
     """
@@ -67,6 +67,11 @@ def read_shared_file(peer: LocalPeer, name: str) -> dict[str, Any] | list[str] |
         match path.split("/"):
             case ["peers", _, "blobs", digest]:
                 return _decrypt_blob(peer, digest, peer.share.read(path, limits.blob_bytes_max))
+            case ["peers", _, "copies", reader, agent, _]:
+                raise UsageError(
+                    f"the files of a copy are encrypted for {reader}, and cannot be inspected",
+                    f"see `peer agent show {agent}` on a machine of its owner",
+                )
         data = peer.share.read(path, _MAX_FILE_BYTES)
     except (MissingError, SpecialFileError):
         raise NotFoundError(f"the shared folder has no file {path}", _LIST_FILES) from None

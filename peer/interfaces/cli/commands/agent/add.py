@@ -12,8 +12,7 @@ from peer.agents.definition.connections import describe_missing_secret, list_mov
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
-from peer.agents.replication.copies import find_copy
+from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_removal
 from peer.agents.workspace.omissions import list_omissions
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
@@ -136,15 +135,24 @@ def add_command(
     examples=["peer agent remove research"],
 )
 @click.argument("name")
+@YES_OPTION
 @passphrase_option
-def remove_command(invocation: Invocation, name: str, passphrase_file: str | None) -> None:
+def remove_command(
+    invocation: Invocation, name: str, yes: bool, passphrase_file: str | None
+) -> None:
     """Stop the agent NAME and end its membership. Its directory is kept.
 
-    Its key, its inbox and the log of its turns are deleted. The name can be added again.
+    Its key, mail, log and snapshots are deleted here. The name can be added again.
+
+    Your other machines keep their copies. Once the agent is revoked, this command deletes the copy
+    there, after a confirmation.
     """
     name = parse_name(name)
     host = open_host(invocation, "remove agents")
     removal = plan_removal(host, name, fetch_presence)
+    if removal.is_copy:
+        changes = [f"delete this machine's copy of the files, mail and turns of {name}"]
+        confirm_changes(changes, ["it may be the last copy"], yes=yes, default=False, width=80)
     signing = open_steward(invocation, host, passphrase_file) if removal.member_keys else None
     remove_agent(host, removal, signing)
     needs_steward = removal.member_keys and signing is None
@@ -153,11 +161,14 @@ def remove_command(invocation: Invocation, name: str, passphrase_file: str | Non
         "name": name,
         "directory": removal.directory,
         "dropped_messages": removal.unanswered,
+        "copy_machines": list(removal.copy_machines),
         "revoke_command": revoke_command,
     }
     lines = [f"{output.bold(name)} is removed"]
     if removal.new_host:
         lines = [f"{output.bold(name)} is removed here, and continues on {removal.new_host}"]
+    if removal.is_copy:
+        lines = [f"this machine's copy of {output.bold(name)} is deleted"]
     if removal.directory:
         lines.append(shorten_paths(f"its files stay in {removal.directory}"))
     if removal.unanswered:
@@ -168,6 +179,8 @@ def remove_command(invocation: Invocation, name: str, passphrase_file: str | Non
     if revoke_command:
         lines.append("its key is deleted here; to revoke it, run this where the steward's key is:")
         lines.append(f"  {revoke_command}")
+    if machines := ", ".join(removal.copy_machines):
+        lines.append(f"any copy on {machines} stays until you repeat this command there")
     output.print_committed(invocation, value, lambda: lines)
 
 
@@ -184,8 +197,11 @@ def _describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
 
 def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
     definition = plan.definition
-    if plan.previous is None and find_copy(plan.request.host, plan.name):
-        yield f"it starts without its earlier memory; `peer agent move {plan.name} DIR` keeps that"
+    if may_replace_copies(plan):
+        yield (
+            f"it starts anew, and replaces the copies of the earlier {plan.name}; to keep its "
+            f"memory, run `peer agent move {plan.name} DIR` on a machine with a copy"
+        )
     if definition.edited_keys:
         yield f"{DEFINITION_FILE} has edits that take effect: {', '.join(definition.edited_keys)}"
     if definition.is_engine_writable:

@@ -120,7 +120,7 @@ def _describe_plan(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
     name, machine, config = plan.member.name, plan.member.host, plan.config
     age = format_duration(max(host.clock.wall_ms() - plan.copy.taken_at, 0) / 1000)
     yield f"move the agent {name} from {machine} to {config.directory}, with a new key"
-    if plan.is_final or not plan.member.active:
+    if plan.is_final or not plan.member.active or machine == host.name:
         yield f"use its last snapshot, which is {age} old"
     else:
         yield f"ask {machine} to hand it over, or else use its last snapshot, which is {age} old"
@@ -182,7 +182,7 @@ def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
             yield f"{machine} did not hand it over, so it continues from the snapshot"
             yield f"work that {machine} may have begun needs your approval for changing calls"
             yield "each waiting request continues once its sender's machine has seen the move"
-        if plan.member.active and not plan.is_final:
+        if plan.member.active and not plan.is_final and machine != value["host"]:
             yield f"if {machine} is gone for good: peer member revoke {machine}"
         if plan.conflicts:
             yield shorten_paths(f"the files that differed are in {plan.backup_directory}")

@@ -1,0 +1,66 @@
+"""An agent's copies meet the loss of a home, a repair and a removal."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.moves import Shop, list_served, take_turns
+
+pytestmark = pytest.mark.integration
+
+
+def list_offered(shop: Shop) -> list[Path]:
+    return list(shop.laptop.share.glob("peers/books/copies/kay/books/*"))
+
+
+def test_reinstalled_machine_gets_its_agent_back_each_time(shop: Shop) -> None:
+    laptop, server = shop.laptop, shop.server
+    for text in ("One.", "Two."):
+        shutil.rmtree(server.home)
+        shutil.rmtree(shop.directory)
+        server("join", str(laptop.share), "--name", "server", "--rekey", "--every", "never")
+        with server.open("server") as host:
+            laptop("member", "admit", "server", "--rekey", "--fingerprint", host.fingerprint)
+        shop.ask(text)
+        shop.sync()
+        server("tick")
+        moved = server("agent", "move", "books", str(shop.directory), "--yes")
+        assert "revoke server" not in moved.stdout
+        laptop("member", "admit", "books")
+        shop.sync()
+        assert list_served(server) == [text]
+        assert not list(server.home.glob("peers/*/copies/books"))
+        laptop("tick")
+    assert len(server("agent", "log", "books", "--json").json) == 2
+
+
+def test_agent_that_lost_its_database_continues_from_the_copy(shop: Shop) -> None:
+    shop.ask("One.")
+    take_turns(shop.server)
+    shop.sync()
+    for path in shop.server.home.glob("peers/books.*/home.db*"):
+        path.unlink()
+    shop.server("member", "repair", "--as", "books")
+    shop.sync()
+    unconfirmed = shop.server.run(["agent", "add", "books", str(shop.directory)])
+    assert "peer agent move books" in " ".join(unconfirmed.stderr.split())
+    shop.move()
+    assert len(shop.laptop("agent", "log", "books", "--json").json) == 1
+    assert not list_offered(shop)
+
+
+def test_removed_agent_can_be_deleted_everywhere(shop: Shop) -> None:
+    laptop = shop.laptop
+    laptop("network", "inspect", str(list_offered(shop)[0]), code=2)
+    laptop("agent", "remove", "books", "--yes", code=3)
+    assert shop.server("agent", "remove", "books", "--json").json["copy_machines"] == ["kay"]
+    assert not list_offered(shop)
+    laptop("member", "revoke", "books")
+    assert laptop.run(["agent", "remove", "books"]).exit_code
+    assert list(laptop.home.glob("peers/*/copies/books"))
+    laptop("agent", "remove", "books", "--yes")
+    shop.sync()
+    assert not list(laptop.home.glob("peers/*/copies/books"))
