@@ -181,6 +181,7 @@ class SnapshotStore:
                 cwd=self.path,
                 env=environment,
                 creationflags=NO_WINDOW,
+                umask=0o077,
             ) as process:
                 assert process.stdout is not None
                 timer = threading.Timer(_TIMEOUT_S, process.kill)

@@ -78,7 +78,7 @@ def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
             steps.append(UninstallStep("undo `loginctl enable-linger`", restore))
         steps += [step for step in extra_steps if step.is_shared]
     if purge and os.path.isdir(home):
-        description = f"delete the keys, messages, insights and tasks in {home}"
+        description = f"delete the keys, messages, insights, tasks and snapshots in {home}"
         steps.append(UninstallStep(description, partial(_purge_home, home), deletes_data=True))
     if purge and os.path.isdir(share := get_local_share(home)) and not os.path.islink(share):
         description = f"delete the local network in {share}"

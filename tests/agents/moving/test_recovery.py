@@ -64,3 +64,11 @@ def test_removed_agent_can_be_deleted_everywhere(shop: Shop) -> None:
     laptop("agent", "remove", "books", "--yes")
     shop.sync()
     assert not list(laptop.home.glob("peers/*/copies/books"))
+
+
+def test_doctor_accepts_the_files_of_snapshots_and_copies(shop: Shop) -> None:
+    for machine in (shop.laptop, shop.server):
+        stores = list(machine.home.rglob("snapshots"))
+        assert stores
+        report = machine.run(["doctor", "--json"]).stdout
+        assert str(stores[0].parent) not in report
