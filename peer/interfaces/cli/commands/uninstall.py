@@ -20,7 +20,7 @@ from soma_protocol.errors import UsageError
 
 
 @click.command(cls=PeerCommand, examples=["peer uninstall", "peer uninstall --purge --yes"])
-@click.option("--purge", is_flag=True, help="Also delete the keys, messages, insights and tasks")
+@click.option("--purge", is_flag=True, help="Also delete the keys, messages and all other data")
 @YES_OPTION
 def command(invocation: Invocation, purge: bool, yes: bool) -> None:
     """Remove the service, the schedule and all else that `peer setup` has installed.
