@@ -73,7 +73,7 @@ def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[byt
 @pytest.mark.integration
 def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
     for args in (
-        ("--kind", "note"),
+        ("--kind", "relay"),
         ("--since", "then"),
         ("--topic", "No Topic"),
     ):
