@@ -33,6 +33,7 @@ from soma_protocol.peer_documents import Heartbeat
 from soma_registry import layout
 
 MAX_WAIT_MS = 6 * 60_000
+MAX_FINAL_AGE_MS = 10 * 60_000  # An interrupted move can be repeated so long without asking again.
 _OVERDUE_WAIT_MS = 10_000  # The old machine's clock may be wrong.
 _FOLDER_WAIT_MS = 45_000  # A service scans its folder at least every 30 s.
 _REMOTE_WAIT_MS = 120_000
@@ -67,6 +68,17 @@ def is_final(copy: AgentCopy | None, agent: Member) -> bool:
         return False
     with closing(open_copy(copy)) as home:
         return home.state.has(state_keys.IS_HANDED_OVER)
+
+
+def expire_handover(host: LocalPeer, name: str) -> None:
+    """Stop treating an old copy as final, because its agent may have been resumed unnoticed.
+
+    An agent that is still stopped answers the next request with a copy that is final again.
+    """
+    copy = find_copy(host, name)
+    if copy and host.clock.wall_ms() - copy.taken_at >= MAX_FINAL_AGE_MS:
+        with closing(open_copy(copy)) as home, home.transaction():
+            home.state.delete(state_keys.IS_HANDED_OVER)
 
 
 def request_handover(

@@ -256,3 +256,18 @@ def test_moved_agent_recalls_its_mail_and_notes(shop: Shop) -> None:
     shop.ask("When does Birch deliver?")
     [briefing] = take_turns(shop.laptop)
     assert {row.text for row in briefing.memories} >= {INSIGHT, "Birch costs 14."}
+
+
+@pytest.mark.parametrize("is_resumed", [True, False])
+def test_old_handover_counts_only_if_its_machine_confirms_it(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, is_resumed: bool
+) -> None:
+    """HOSTED-13."""
+    with shop.lose_copies():
+        shop.server.add_agent("books", "--web")
+    shop.move(living=shop.server, code=1)
+    if is_resumed:
+        with shop.lose_copies():
+            shop.server("agent", "resume", "books")
+    monkeypatch.setattr("peer.agents.moving.handover.MAX_FINAL_AGE_MS", 0)
+    assert shop.move(living=None if is_resumed else shop.server)["copy"]["is_final"] != is_resumed

@@ -15,7 +15,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.moving.handover import request_handover, take_over_folder
+from peer.agents.moving.handover import expire_handover, request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
 from peer.agents.replication.receive import receive_copies
@@ -76,6 +76,7 @@ def move_command(
     plan = None
     if not is_restored(host, member, directory):
         receive_copies(host)
+        expire_handover(host, name)
         plan = plan_move(host, member, directory)
         confirm_changes(
             _describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80
