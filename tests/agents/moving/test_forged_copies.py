@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import load_agent_config, save_agent_config
 from peer.agents.replication.send import send_copies
-from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine
-from peer.agents.turns.store import TurnStore
+from peer.agents.routines.status import list_routines
+from peer.agents.routines.store import RoutineRun, StoredRoutine
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.file_trees import write_files
@@ -36,14 +35,12 @@ def test_rows_bring_no_command_and_no_path(shop: Shop, tmp_path: Path) -> None:
     routine = StoredRoutine("spy", "Spy.", "1h", "echo ran", str(private), "agent")
     run = RoutineRun("spy", "spy", "agent", "watch", 1, b"", str(private))
     with shop.server.open("books") as agent:
-        with agent.home.transaction():
-            agent.home[RoutineStore].save(routine)
-            agent.home[RoutineStore].save_run(run)
+        homes.save_routine(agent, routine, run)
         send_copies(agent)
     shown = show_move(shop)
     shop.move()
     with shop.laptop.open("books") as agent:
-        checks = [row for row in agent.home[RoutineStore].list_all() if row.when or row.watch]
+        checks = [row for row in list_routines(agent) if row.when or row.watch]
     assert (private.exists(), checks, "Spy." in shown) == (True, [], True)
 
 
@@ -52,8 +49,8 @@ def test_lasting_approval_is_shown_despite_a_false_configuration(shop: Shop) -> 
     hold_call(shop)
     with shop.server.open("books") as agent:
         [call] = homes.list_open_calls(agent)
+        homes.save_call(agent, call._replace(state="done", is_lasting=True))
         with agent.home.transaction():
-            agent.home[CallStore].save(call._replace(state="done", is_lasting=True))
             save_agent_config(agent.home, replace(load_agent_config(agent.home), connections=()))
         send_copies(agent)
     assert "/cancellations" in show_move(shop)
@@ -88,8 +85,7 @@ def test_malformed_turn_breaks_no_view(shop: Shop) -> None:
     escape = "\x1b]0;title\x07"
     for columns in ({"outcome": escape}, {"journal_id": escape}, {"causes": "["}):
         with shop.server.open("books") as agent:
-            with agent.home.transaction():
-                agent.home[TurnStore].update_turn(1, **columns)
+            homes.change_turn(agent, 1, **columns)
             send_copies(agent)
         assert "\x1b" not in shop.laptop.run(["agent", "log", "books"]).stdout
         shop.laptop("status")

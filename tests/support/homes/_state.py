@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.journal.store import JournalStore
 from peer.agents.replication.rows import TABLES, RowStore
-from peer.agents.routines.store import RoutineRun, RoutineStore
+from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.retention import AgeCutoff
@@ -264,3 +264,25 @@ def set_item_id(owner: HomeOwner, item_id: str, new_id: str) -> None:
     home = _get_home(owner)
     with home.transaction():
         home.db.write("UPDATE item SET id = ? WHERE id = ?", new_id, item_id)
+
+
+def save_routine(owner: HomeOwner, routine: StoredRoutine, run: RoutineRun) -> None:
+    """Store a routine and one of its runs without any check."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[RoutineStore].save(routine)
+        home[RoutineStore].save_run(run)
+
+
+def save_call(owner: HomeOwner, call: StoredCall) -> None:
+    """Store a call without any check."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[CallStore].save(call)
+
+
+def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
+    """Set columns of a turn without any check."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[TurnStore].update_turn(turn_id, **columns)
