@@ -7,6 +7,7 @@ directory counts as a peer, so a kill leaves either the whole agent or none.
 from __future__ import annotations
 
 import os
+from contextlib import closing, suppress
 
 from peer.agents import hosting
 from peer.agents.connections.states import MAY_BE_MADE, mark_unknown, save_call
@@ -19,11 +20,13 @@ from peer.agents.replication.copies import COPIES_LOCK, restore_rows
 from peer.agents.routines.folders import list_folder
 from peer.agents.routines.runs import list_open_runs
 from peer.agents.routines.store import RoutineStore
+from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.hooks import ITEM_RECEIVERS
 from peer.bus.mail.sender import find_message
 from peer.home import keys, lock
+from peer.home.agent_facts import list_agent_folders
 from peer.home.ingest import ingest_knowledge
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
@@ -33,7 +36,7 @@ from peer.home.storage.mail.lasting import LASTING_KINDS
 from peer.home.storage.mail.resending import ResendStore
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.messages import KNOWLEDGE_KINDS
 from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import replace
@@ -61,6 +64,7 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
         member = find_movable_agent(host, name)
         if is_restored(host, member, directory):
             return confirmed
+        _clean_up_former_turn(host, name)
         plan = plan_move(host, member, directory)
         if _get_terms(plan) != _get_terms(confirmed):
             raise SomaError(
@@ -73,6 +77,16 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
         files.write_files(plan.copy, directory, plan.conflicts, plan.backup_directory)
         hosting.join_agent(host, name, lambda database: _fill_home(host, plan, database))
     return plan
+
+
+def _clean_up_former_turn(host: LocalPeer, name: str) -> None:
+    """End a turn that died here before the agent moved away, while its records still exist."""
+    folder = hosting.get_agent_folder(host, name)
+    if folder in list_agent_folders(host.folder):
+        with suppress(HomeError):  # The move replaces a damaged home.
+            former = hosting.open_agent(host, folder)
+            with closing(former.home):
+                end_dead_turn(former)
 
 
 def _get_terms(plan: MovePlan) -> tuple[object, ...]:

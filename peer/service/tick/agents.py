@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 
 from peer.agents.peers import is_active_agent, open_hosted_agent
-from peer.agents.runner.launcher import is_idle
+from peer.agents.runner.launcher import end_dead_turn, is_idle
 from peer.home import lock
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
@@ -54,13 +54,18 @@ def tick_agents(
             with _report_error(report):
                 agent = open_hosted_agent(host, folder)
                 stack.enter_context(closing(agent.home))
-                agents += [(folder, agent)] if is_active_agent(agent) else []
+                if is_active_agent(agent):
+                    agents.append((folder, agent))
+                else:
+                    end_dead_turn(agent)  # It has no more ticks that would clean up its directory.
         agents.sort(key=lambda entry: entry[1].home.state.get(state_keys.LAST_TICK_AT))
         for position, (folder, agent) in enumerate(agents):
             with _report_error(report):
                 if position < max_idle_ticks or _has_work(agent, host):
                     agent.next_tick_ms = stretch_interval_ms(host.next_tick_ms, len(agents))
                     report.linked[folder] = run_monitored_tick(agent)
+                    if report.linked[folder].state == "paused":  # It may have learned of a move.
+                        end_dead_turn(agent)
                 else:
                     report.linked[folder] = _build_idle_report(agent)
 
