@@ -391,13 +391,13 @@ def _list_cancelled_actions(peer: LocalPeer, turn: TurnRecord) -> list[str] | No
 
 
 def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[QuotedMessage]:
-    """Return a successful turn's notes and alerts, which no other part of a briefing repeats."""
+    """Return a successful turn's requests, without which its answers cannot be understood."""
     messages = [
         message
         for cause in json.loads(turn.causes)
         if causes.is_item_cause(cause["kind"])
         if (message := find_message(peer, cause["id"]))
-        if message.kind in ("note", "alert") and not message.auto
+        if message.kind in ("note", "question", "alert") and not message.auto
     ]
     trusted = _keep_trusted(peer, messages) if turn.outcome == "done" else []
     return [_quote_message(peer, message, _LINE_CHARS) for message in trusted[-MAX_ENTRIES:]]

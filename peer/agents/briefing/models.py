@@ -160,7 +160,7 @@ class RecentTurn(PastTurn):
     """One of the agent's last turns. Its summary begins with any error.
 
     Attributes:
-        received: The last notes and alerts that it has handled.
+        received: The last notes, questions and alerts that it has handled.
         sent: The last items that it has sent.
         calls: One line about each of its last changing calls, with the outcome.
         is_continued: Whether the present turn continues it.

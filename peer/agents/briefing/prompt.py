@@ -105,7 +105,8 @@ shown:"""
 
 _DOUBT_NOTICE = """\
 You have moved from a machine that was lost, and may have begun this work there without a record. \
-Check what is already done. Each changing call for it needs your owner's approval."""
+Check what is already done. Changes to your files may be lost, even those listed above; redo the \
+missing ones. Each changing call to a connection for this work is held for your owner's approval."""
 
 # Without it, a small model continues the briefing in the same format.
 _CLOSING = "That is all. Now take your turn, and write in plain sentences."

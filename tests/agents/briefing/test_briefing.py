@@ -113,3 +113,13 @@ def test_repeated_turn_is_shown_the_same_new_insights(make_team) -> None:
     team.api().send("flaky", "Hello.")
     team.run(2)
     assert [len(entry.insights) for entry in team.briefings["flaky"]] == [1, 1]
+
+
+@pytest.mark.costly
+def test_last_turn_comes_with_the_question_that_it_answered(make_team) -> None:
+    team = make_team(clerk=lambda turn: "Done.")
+    for text in ("Round all prices.", "That was wrong."):
+        team.api().send("clerk", text, kind="question")
+        team.run()
+    [last] = team.briefings["clerk"][-1].recent_turns
+    assert [message.text for message in last.received] == ["Round all prices."]
