@@ -116,7 +116,7 @@ def request_handover(
     if is_alive:
         raise TimedOutError(
             f"{agent.host} is running, but has not sent the final copy of {agent.name}",
-            "see `peer status` there and repeat this, or add `--wait 1s` to use the last copy",
+            "see `peer status` there and repeat this, or add `--wait 1m` to use the last copy",
         )
 
 

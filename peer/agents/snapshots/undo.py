@@ -190,7 +190,7 @@ def _plan(
         names += " and others" if len(conflicts) > _MAX_NAMED_CONFLICTS else ""
         raise SomaError(
             f"nothing was undone, because later changes conflict with turn {turn.id} in {names}",
-            f"undo the later turns first, or {remedy} and change the files by hand",
+            f"take back those edits or turns first, or {remedy} and change the files by hand",
         )
     files = list(compare_snapshots(current, planned))
     if not files:

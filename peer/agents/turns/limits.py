@@ -217,6 +217,7 @@ def resume_agent(peer: LocalPeer) -> int:
         peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
         peer.home.state.put_all({state_keys.HANDOVER_TO: None, state_keys.IS_HANDED_OVER: None})
         peer.home.state.delete(state_keys.IS_FOLDER_RELEASED)
+        peer.home.state.delete(state_keys.AGENT_OUTAGE)  # The user may have removed its cause.
         causes = store.list_causes("failed", "held")
         for cause in causes:
             apply_event(peer, cause._replace(depth=0, failures=0, due_at=0), "retry")

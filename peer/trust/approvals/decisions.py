@@ -91,7 +91,8 @@ def find_approval(peer: LocalPeer, id: str) -> Approval:
         raise UsageError(f"{id} matches several requests; use one of these ids: {choices}")
     if not matches:
         raise NotFoundError(
-            f"no request has the ID {one_line(id, 40)}; it may have changed or not have arrived",
+            f"no request has the ID {one_line(id, 40)}; "
+            "it may be decided already, have changed or not have arrived",
             "run `peer tick`, and list the current requests with `peer approve`",
         )
     return matches[0]

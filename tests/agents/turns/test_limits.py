@@ -11,7 +11,7 @@ from peer.agents.runner import __main__ as runner
 from peer.agents.runner import lifecycle
 from peer.agents.runner.context import RunningTurn
 from peer.agents.status import list_agents
-from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.limits import build_agent_status, pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.interfaces.views.action_items import list_action_items
 from peer.membership.stewards.halts import sign_halt, sign_resume
@@ -198,3 +198,13 @@ def test_message_that_imitates_an_outage_delays_mail_until_its_sender_is_muted(m
     team.api("picky").mute("hostile")
     team.run(1, step_ms=HOUR_MS)
     assert team.list_texts("picky") == [["PLAIN"]]
+
+
+@pytest.mark.costly
+def test_resumed_agent_no_longer_reports_its_last_outage(make_team) -> None:
+    team = make_team(research=lambda turn: "14 euros")
+    team.api().send("research", "Price?", kind="question")
+    end_next_turn(team, "research", TurnResult(error="logged out", is_unavailable=True))
+    assert build_agent_status(team["research"]).state == "paused"
+    resume_agent(team["research"])
+    assert build_agent_status(team["research"]).state == "idle"

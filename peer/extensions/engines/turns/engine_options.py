@@ -35,8 +35,8 @@ def find_engine_problem(host: LocalPeer, name: str) -> str:
         )
     if name not in programs:
         return (
-            f"unknown engine {name[:40]!r}; choose from {', '.join(programs)}, or add one with "
-            "`peer config set engines.NAME COMMAND`"
+            f"unknown engine {name[:40]!r}; for a model server, run "
+            f"`peer config set providers.NAME.url URL`, or choose from {', '.join(programs)}"
         )
     if not list_installed_engines(host, [name]):
         return f"the engine {name} is not installed; {get_engine(host, name).install_hint}"
