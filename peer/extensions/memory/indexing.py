@@ -16,7 +16,6 @@ from peer.extensions.memory.storage.vectors import VectorStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.paths import get_home_root, read_private, write_private
-from peer.home.tick_report import TickReport
 from peer.knowledge.storage.index import KnowledgeIndex
 from soma_protocol.errors import HomeError
 
@@ -56,14 +55,14 @@ def prepare_for_hooks(peer: LocalPeer) -> None:
             )
 
 
-def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
-    """Embed a batch of new items if indexing is enabled and the model is still installed."""
+def embed_new_items(peer: LocalPeer, problems: list[str]) -> None:
+    """Embed a batch of new items if indexing is possible, and add any failure to `problems`."""
     if peer.folder is None:
         return
     marker = get_marker_path(peer.folder)
     is_enabled = os.path.isfile(marker)
     if (is_enabled or peer.settings[MEMORY].postgres) and peer.home[VectorStore].list_deletions():
-        _delete_with_backoff(peer, report)
+        _delete_with_backoff(peer, problems)
     if not is_enabled or not peer.home[VectorStore].count_unembedded():
         return
     model_dir = os.fsdecode(read_private(marker))
@@ -81,13 +80,13 @@ def embed_new_items(peer: LocalPeer, report: TickReport) -> None:
         ):
             index.embed_pending(MAX_EMBEDDINGS_PER_TICK, peer.progress)
     except embedding.ModelError as error:
-        report.problems.append(str(error))
+        problems.append(str(error))
         return
     if index.source.error is not None:
-        report.problems.append(f"new items were embedded locally, because {index.source.error}")
+        problems.append(f"new items were embedded locally, because {index.source.error}")
 
 
-def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
+def _delete_with_backoff(peer: LocalPeer, problems: list[str]) -> None:
     now_ms = peer.clock.wall_ms()
     if 0 <= now_ms - peer.home.state.get(VECTOR_DELETION_FAILED_AT) < DELETION_RETRY_MS:
         return
@@ -98,7 +97,7 @@ def _delete_with_backoff(peer: LocalPeer, report: TickReport) -> None:
     try:
         apply_deletions(peer.home, shared)
     except SharedIndexError as error:
-        report.problems.append(f"embeddings of deleted items remain on the server, because {error}")
+        problems.append(f"embeddings of deleted items remain on the server, because {error}")
         with peer.home.transaction(durable=False):
             peer.home.state.put(VECTOR_DELETION_FAILED_AT, now_ms)
     finally:

@@ -7,5 +7,5 @@ from peer.service.tick.jobs import Job
 
 WRITTEN = (
     Job("search index", lambda tick: prepare_for_hooks(tick.peer), acts=False),
-    Job("embeddings", lambda tick: embed_new_items(tick.peer, tick.report), acts=False),
+    Job("embeddings", lambda tick: embed_new_items(tick.peer, tick.report.problems), acts=False),
 )
