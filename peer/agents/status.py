@@ -382,13 +382,18 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
     ]
 
 
-def read_turn_messages(agent: LocalPeer, turn_id: int) -> tuple[TurnSummary, list[Message]]:
-    """Return a turn with the messages that it was given and has sent, or raise `NotFoundError`."""
-    turn = agent.home[TurnStore].find_turn(turn_id)
+def _require_turn(agent: LocalPeer, turn_id: int) -> TurnRecord:
+    turn = agent.home[TurnStore].find_turn(turn_id) if turn_id.bit_length() < 64 else None
     if turn is None:
         raise NotFoundError(
             f"{agent.name} has no turn {turn_id}", f"list them with `peer agent log {agent.name}`"
         )
+    return turn
+
+
+def read_turn_messages(agent: LocalPeer, turn_id: int) -> tuple[TurnSummary, list[Message]]:
+    """Return a turn with the messages that it was given and has sent, or raise `NotFoundError`."""
+    turn = _require_turn(agent, turn_id)
     summary = _summarize_turn(agent, turn)
     ids = [*(cause["id"] for cause in summary.causes), *(action.id for action in summary.actions)]
     stored = [message for item_id in ids if item_id and (message := find_message(agent, item_id))]
@@ -440,17 +445,12 @@ def read_turn_files(agent: LocalPeer, turn_id: int) -> Row:
     """Return the `briefing`, the `log`, the changed `files` and the `diff` of a local agent's turn.
 
     Raises:
-        NotFoundError: There is no such turn, or it is old and has changed no file.
+        NotFoundError: There is no such turn.
     """
     from peer.agents.snapshots.tracking import read_diff
 
-    turn = agent.home[TurnStore].find_turn(turn_id) if turn_id.bit_length() < 64 else None
+    turn = _require_turn(agent, turn_id)
     folder = launcher.get_turn_folder(agent.folder or "", turn_id)
-    if turn is None or not (turn.changes or os.path.isdir(folder)):
-        raise NotFoundError(
-            f"{agent.name} has no turn {turn_id} among its last {launcher.KEPT_TURN_FOLDERS}",
-            f"list them with `peer agent log {agent.name}`",
-        )
     expired = f"[kept only for the last {launcher.KEPT_TURN_FOLDERS} turns on this machine]"
     texts = dict.fromkeys(("briefing", "log"), "" if os.path.isdir(folder) else expired)
     for field, name in (("briefing", launcher.BRIEFING_FILE), ("log", launcher.LOG_FILE)):

@@ -23,6 +23,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.platform.untrusted_files import open_untrusted_file
+from peer.platform.untrusted_trees import open_parent
 from peer.trust.policy import Action, build_classifier
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -34,6 +35,7 @@ MAX_SCANNED_ENTRIES = 200_000
 _SUFFIXES = (".md", ".markdown", ".MD")
 _SKIPPED_FOLDERS = ("node_modules", "site-packages", "__pycache__")
 _CONTEXT_CHARS = 200
+_MAX_DEPTH = 32
 _BATCH = 500
 
 
@@ -123,8 +125,11 @@ def _scan_directory(directory: str) -> tuple[dict[str, int], int]:
     omitted = entry_count = total_bytes = 0
     folders = [""]
     for folder in folders:
-        with suppress(OSError), os.scandir(os.path.join(directory, folder)) as entries:
-            for entry in entries:
+        if folder.count("/") > _MAX_DEPTH:
+            omitted += 1
+            continue
+        with suppress(OSError), open_parent(directory, folder) as (opened, _):
+            for entry in opened.scan():
                 name = entry.name
                 if (entry_count := entry_count + 1) > MAX_SCANNED_ENTRIES:
                     omitted += 1

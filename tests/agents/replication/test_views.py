@@ -60,7 +60,9 @@ def test_log_is_the_same_on_both_machines_without_a_tick(shop: Shop) -> None:
     assert [turn] == shop.server("agent", "log", "clerk", "--json").json
     messages = shop.laptop("agent", "log", "clerk", "1", "--json").json["messages"]
     assert [message["text"] for message in messages] == [QUESTION, "14 euros."]
-    shop.laptop("agent", "log", "clerk", "2", code=3)
+    assert shop.server("agent", "log", "clerk", "1", "--json").json["files"] == []
+    for number in (2, 2**70):
+        shop.laptop("agent", "log", "clerk", str(number), code=3)
 
 
 def test_dashboard_shows_the_turns_and_mail_of_another_machine(shop: Shop) -> None:
