@@ -71,7 +71,8 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
     assert 'id="work"' not in page, "there are no tasks"
     for path in ("/", "/agents/research", "/agents/writing", "/agents/backup"):
         assert ParsedPage(web.get(path)).active_content == []
-    web.get("/messages?agent=backup", 404)
+    assert "It is." in web.get("/messages?agent=backup")
+    web.get("/messages?agent=server", 404)
     web.get("/agents/server", 404)
 
 
