@@ -12,6 +12,7 @@ from peer.agents.definition.hooks import WorkspaceHooks
 from peer.agents.memory.indexing import index_files, index_history
 from peer.agents.memory.search import iter_memories, select_words
 from peer.agents.memory.store import PassageFilter
+from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
@@ -23,8 +24,12 @@ MAX_MEMORIES = 12
 _MAX_QUERIES = 3
 _MAX_CANDIDATES = 30
 _MAX_RANKED_MATCHES = 3_000
-# These are in force, so they must not be presented as old records.
-_INSTRUCTION_PATHS = (*INSTRUCTION_FILES, CHECKLIST_FILE, f"{SKILLS_FOLDER}/")
+# These are no records: they are in force, or in a subfolder are another project's instructions.
+_INSTRUCTION_NAMES = (
+    *INSTRUCTION_FILES,
+    CHECKLIST_FILE,
+    *(f"{name.upper()}.md" for name in PROGRAM_NAMES),
+)
 
 
 def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[str]) -> TurnBriefing:
@@ -43,7 +48,8 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
     candidates = (
         memory
         for memory in chain.from_iterable(zip_longest(*rankings))
-        if memory and not memory.id.startswith(_INSTRUCTION_PATHS)
+        if memory and not memory.id.startswith(f"{SKILLS_FOLDER}/")
+        if not memory.id.rpartition("/")[2].startswith(_INSTRUCTION_NAMES)
     )
     best = list(islice(candidates, _MAX_CANDIDATES))
     texts = list(_iter_shown_texts(briefing))
