@@ -11,9 +11,9 @@ from peer import Turn
 from peer.agents.connections import absence
 from peer.agents.connections.calls import open_transport, send_approved_calls
 from peer.agents.runner.lifecycle import begin_turn
-from peer.agents.turns.store import TurnStore
 from peer.home.clock import SystemClock
 from soma_protocol import DAY_MS
+from tests.support import homes
 from tests.support.moves import Shop, list_served, take_turns
 
 pytestmark = pytest.mark.integration
@@ -169,6 +169,7 @@ def test_call_after_an_absence_waits_for_news(
     assert (len(delays_ms) - 1, len(shop.requests)) == (minutes, calls)
 
 
+@pytest.mark.extensions("engines")
 @pytest.mark.parametrize("moves_back", [False, True])
 def test_restored_machine_cleans_up_after_the_turn_in_which_it_died(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, moves_back: bool
@@ -178,8 +179,7 @@ def test_restored_machine_cleans_up_after_the_turn_in_which_it_died(
     with shop.server.open("books") as agent:
         turn = begin_turn(agent)
         assert turn is not None
-        with agent.home.transaction():
-            agent.home[TurnStore].update_turn(turn.id, is_started=True)
+        homes.change_turn(agent, turn.id, is_started=True)
     shop.move()
     shop.laptop("tick")
     cleaned: list[str] = []
