@@ -18,6 +18,7 @@ from peer.home.text import one_line, truncate
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
     from peer.interfaces.views.models import ActionItem
+    from peer.trust.approvals.store import Approval
 
 PLAIN_TEXT = ""  # The key of the `ChatCommand` that takes a message without a command.
 _MAX_LINE_CHARS = 500
@@ -25,17 +26,35 @@ _MAX_QUOTE_ROW_CHARS = 1_000
 _MAX_QUOTE_CHARS = 6_000
 
 
+class NotificationFile(NamedTuple):
+    """An attachment of a message that a notification reports.
+
+    Attributes:
+        name: The file name that its sender chose.
+        size_bytes: The size of its content.
+        read: Returns the content, or raises `SomaError` if this machine does not have it.
+    """
+
+    name: str
+    size_bytes: int
+    read: Callable[[], bytes]
+
+
 class Notification(NamedTuple):
     """A text for the user.
 
     Attributes:
         key: Identifies the event. A channel receives each key once.
-        text: The plain text, which may quote agents and other peers.
+        text: The plain text, which may quote agents and other peers. A message is quoted in full.
         item: The action item that it reports, if any.
         reply: The command and the short ID that a reply in a chat stands for, if any.
         is_shared: Whether it also goes to the targets of the user's other machines.
         is_chat_only: Whether it goes to no target but the chat in this machine's settings.
         senders: The addresses of other machines that send it instead, if all serve the target.
+        agent: The name of the user's agent that wrote the message or asks for the approval.
+        message_id: The full ID of the message that it reports, if any.
+        files: That message's attachments, which `text` does not mention.
+        approval: The request that it reports, if the user can decide it. `text` has all of it.
     """
 
     key: str
@@ -45,6 +64,10 @@ class Notification(NamedTuple):
     is_shared: bool = False
     is_chat_only: bool = False
     senders: frozenset[str] = frozenset()
+    agent: str = ""
+    message_id: str = ""
+    files: tuple[NotificationFile, ...] = ()
+    approval: Approval | None = None
 
 
 class ChatCommand(NamedTuple):
