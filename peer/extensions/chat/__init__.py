@@ -24,10 +24,17 @@ MODULE = "peer.extensions.chat"  # The entry point of the chat's process.
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
+    settings = {
+        "notify": "settings:NOTIFY",
+        "telegram": "settings:TELEGRAM",
+        "discord": "settings:DISCORD",
+    }
     item_kinds = {"task-notifier": "wire:TaskNotifier"}
     item_receivers = {"task-notifier": "notifier_exchange:receive_state"}
-    secrets = {"telegram": "settings:get_token_source"}
+    secrets = {
+        "telegram": "settings:get_token_source",
+        "discord": "settings:get_discord_token_source",
+    }
     commands = {"config test-notification": "command:command"}
     jobs = {"ended": "jobs:ENDED"}
     hooks = {

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from peer.extensions.chat.bots.base import SendError
 from peer.extensions.chat.state_keys import (
     NOTIFICATION_BACKOFF,
     NOTIFICATION_DUE_AT,
@@ -22,15 +23,10 @@ from peer.home.secrets import SecretDetector
 from peer.home.text import format_count, format_minute, format_timestamp
 from peer.interfaces.chat import ChatHooks, Notification
 from soma_protocol import HOUR_MS, canonical
-from soma_protocol.errors import SomaError
 
 FIRST_RETRY_DELAY_MS = 60_000
 MAX_RETRY_DELAY_MS = HOUR_MS
 _MAX_NOTIFICATIONS_PER_SCAN = 20
-
-
-class SendError(SomaError):
-    """A notification was not sent. The message never contains the target's URL."""
 
 
 class Channel(NamedTuple):

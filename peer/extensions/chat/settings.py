@@ -35,8 +35,34 @@ class TelegramSettings:
     url: str = define_setting("https://api.telegram.org", "base URL of the Telegram API", check_url)
 
 
+@record(kw_only=True)
+class DiscordSettings:
+    """The `[discord]` settings, which `peer config connect discord` fills in."""
+
+    user: str = define_setting(
+        "", "id of the only user whom the bot accepts; empty disables the bot"
+    )
+    token: str = define_setting(
+        "DISCORD_TOKEN", "environment variable or file that holds the bot's token"
+    )
+    url: str = define_setting(
+        "https://discord.com/api/v10", "base URL of the Discord API", check_url
+    )
+
+
 NOTIFY = Section("notify", NotifySettings, hosted_values={"urls": ""})
 TELEGRAM = Section("telegram", TelegramSettings, hosted_values={"chat": ""})
+DISCORD = Section("discord", DiscordSettings, hosted_values={"user": ""})
+
+
+def has_bot(settings: Settings) -> bool:
+    """Return whether the settings name a bot, without reading its token."""
+    return bool(settings[TELEGRAM].chat or settings[DISCORD].user)
+
+
+def get_discord_token_source(settings: Settings) -> str:
+    """Return the variable or file with the Discord bot's token, which is hidden from agents."""
+    return settings[DISCORD].token
 
 
 def get_token_source(settings: Settings) -> str:

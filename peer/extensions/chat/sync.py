@@ -8,9 +8,9 @@ from peer.bus.mail.updates import flush_outbox
 from peer.extensions.chat import notifier_exchange as notifiers
 from peer.extensions.chat import scan as notification_scan
 from peer.extensions.chat import telegram
+from peer.extensions.chat.bots.base import SendError
 from peer.extensions.chat.delivery import (
     Channel,
-    SendError,
     deliver_notifications,
     list_sent_keys,
 )

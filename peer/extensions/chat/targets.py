@@ -14,7 +14,8 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from peer.extensions.chat.delivery import Channel, SendError
+from peer.extensions.chat.bots.base import SendError
+from peer.extensions.chat.delivery import Channel
 from peer.extensions.chat.notifier_exchange import identify_target
 from peer.home.http import HttpRequestError, send_request
 from peer.home.local_peer import LocalPeer

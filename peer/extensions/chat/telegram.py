@@ -20,7 +20,8 @@ from typing import Any, NamedTuple
 
 from peer.bus.mail.mailbox import Mailbox
 from peer.extensions.chat import message_commands, operation_commands
-from peer.extensions.chat.delivery import Channel, SendError, end_backoff
+from peer.extensions.chat.bots.base import SendError
+from peer.extensions.chat.delivery import Channel, end_backoff
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
 from peer.extensions.chat.state_keys import (
     TELEGRAM_NEXT_UPDATE,

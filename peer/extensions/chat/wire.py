@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Literal
 
 from soma_protocol import limits
 from soma_protocol.records import record
@@ -14,6 +14,39 @@ MAX_SERVED_TARGETS = 64
 
 Fingerprint = Annotated[str, Matches(r"[0-9a-f]{16}", 16)]
 _Secret = Annotated[str, Matches(r"\S+", MAX_TARGET_CHARS)]
+Service = Literal["telegram", "discord"]
+
+
+@record
+class BotAccount:
+    """A bot in a chat service, and the user whom it serves.
+
+    Attributes:
+        service: The service.
+        url: The base URL of its API.
+        token: The bot's token.
+        user: The service's ID of the user.
+        paired_at: The Unix time of the pairing in milliseconds, or 0 for a bot that was set up by
+            hand. The machine with the latest pairing reads the chat.
+        start: The service's ID of the message that made the pairing. Only later ones count.
+    """
+
+    service: Service
+    url: _Secret
+    token: _Secret
+    user: _Secret
+    paired_at: int = 0
+    start: Annotated[str, Matches(r"[0-9]*", 20)] = ""
+
+    @property
+    def bot_id(self) -> str:
+        """The public part of the token, which stays the same when the token is replaced."""
+        return self.token.partition(":" if self.service == "telegram" else ".")[0]
+
+    @property
+    def label(self) -> str:
+        """The name of the service, for the user."""
+        return self.service.capitalize()
 
 
 @record

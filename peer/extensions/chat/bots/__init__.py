@@ -1,0 +1,13 @@
+"""Talk to one user through a chat service, behind one interface.
+
+Modules:
+    base        The interface, and the division of a message into parts.
+    accounts    The bots in the settings, and `open_bot`.
+    markup      Markdown as text with styles, which each service renders in its own way.
+    telegram    Telegram, through its Bot API.
+    discord     Discord, through discord.py.
+    pairing     Connecting a bot to its owner.
+    election    Choosing the machine that reads a bot.
+
+Each service passes `tests/extensions/chat/bots/test_contract.py`.
+"""

@@ -1,0 +1,151 @@
+"""Turn Markdown into text with styles, and divide such a text into messages.
+
+No style hides anything: a link is followed by its address, and HTML stays as it was written. A
+table becomes a list of rows, since a phone is too narrow for columns.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+if TYPE_CHECKING:
+    from markdown_it.tree import SyntaxTreeNode
+
+Style = Literal["bold", "italic", "strikethrough", "code", "pre"]
+_STYLES: dict[str, Style] = {
+    "heading": "bold",
+    "strong": "bold",
+    "em": "italic",
+    "s": "strikethrough",
+    "code_inline": "code",
+    "code_block": "pre",
+    "fence": "pre",
+}
+_MAX_NESTING = 20
+
+
+class Span(NamedTuple):
+    """The style of the characters from `start` up to `end`."""
+
+    start: int
+    end: int
+    style: Style
+
+
+class StyledText(NamedTuple):
+    """A text as the user sees it, with its spans, which are in order and do not overlap."""
+
+    text: str
+    spans: tuple[Span, ...] = ()
+
+    def add_line(self, line: StyledText) -> StyledText:
+        """Return this text with another one below it."""
+        return _join([self, line], "\n")
+
+    def cut(self, start: int, end: int) -> StyledText:
+        """Return the characters from `start` up to `end`."""
+        spans = tuple(
+            Span(max(span.start, start) - start, min(span.end, end) - start, span.style)
+            for span in self.spans
+            if span.start < end and span.end > start
+        )
+        return StyledText(self.text[start:end], spans)
+
+    def divide(self, measure: Callable[[StyledText], int], limit: int) -> Iterator[StyledText]:
+        """Yield pieces whose `measure` is within `limit`, ending at breaks where possible."""
+        start = 0
+        while start < len(self.text):
+            piece = self.cut(start, start + limit)
+            length = piece._count_fitting(measure, limit)
+            if start + length < len(self.text):
+                breaks = (piece.text.rfind(mark, length // 2, length) + 1 for mark in "\n ")
+                length = next(filter(None, breaks), length)
+            if shown := len(piece.text[:length].rstrip()):
+                yield piece.cut(0, shown)
+            start += length
+
+    def _count_fitting(self, measure: Callable[[StyledText], int], limit: int) -> int:
+        if measure(self) <= limit:
+            return len(self.text)
+        lengths = range(1, len(self.text))
+        return bisect_right(lengths, limit, key=lambda end: measure(self.cut(0, end))) or 1
+
+
+def count_units(text: str) -> int:
+    """Return the length of a text in UTF-16 code units."""
+    return len(text.encode("utf-16-le", "replace")) // 2
+
+
+def parse_markdown(source: str) -> StyledText:
+    """Render Markdown. A text of which the parser would drop something is returned as it is."""
+    from markdown_it import MarkdownIt
+    from markdown_it.tree import SyntaxTreeNode
+
+    parser = MarkdownIt("commonmark", {"html": False, "maxNesting": _MAX_NESTING})
+    tokens = parser.enable(["table", "strikethrough"]).disable("reference").parse(source)
+    levels = (each.level for token in tokens for each in [token, *(token.children or ())])
+    if max(levels, default=0) >= _MAX_NESTING - 1:
+        return StyledText(source)
+    content = _render(SyntaxTreeNode(tokens))
+    return content if content.text.strip() else StyledText(source)
+
+
+def _join(pieces: Iterable[StyledText], separator: str = "") -> StyledText:
+    text = ""
+    spans: list[Span] = []
+    for piece in pieces:
+        if text and piece.text:
+            text += separator
+        spans += [
+            Span(len(text) + start, len(text) + end, each) for start, end, each in piece.spans
+        ]
+        text += piece.text
+    return StyledText(text, tuple(spans))
+
+
+def _render(node: SyntaxTreeNode) -> StyledText:
+    content = _render_content(node)
+    if content.text and (style := _STYLES.get(node.type)):
+        return StyledText(content.text, (Span(0, len(content.text), style),))
+    return content
+
+
+def _render_content(node: SyntaxTreeNode) -> StyledText:
+    children = map(_render, node.children)
+    match node.type:
+        case "root":
+            content = _join(children, "\n\n")
+        case "bullet_list" | "ordered_list":
+            content = _join(children, "\n")
+        case "list_item":
+            marker = "  " * (node.level // 2) + (f"{node.info}. " if node.info else "• ")
+            content = _join([StyledText(marker), _join(children, "\n")])
+        case "blockquote":
+            content = _join([StyledText("> "), _join(children, "\n> ")])
+        case "table":
+            content = _render_table(node)
+        case "link" | "image":
+            content = _join(children)
+            address = node.attrs.get("href") or node.attrs.get("src")
+            if address and address != content.text:
+                content = _join([content, StyledText(f"({address})")], " ")
+        case "softbreak" | "hardbreak":
+            content = StyledText("\n")
+        case "hr":
+            content = StyledText("———")
+        case _:
+            content = _join(children) if node.children else StyledText(node.content.rstrip("\n"))
+    return content
+
+
+def _render_table(table: SyntaxTreeNode) -> StyledText:
+    titles, *rows = (
+        [*map(_render, row.children)] for section in table.children for row in section.children
+    )
+    lines = []
+    for row in rows:
+        cells = (_join(pair, ": ") for pair in zip(titles, row, strict=True) if pair[1].text)
+        lines.append(_join([StyledText("• "), _join(cells, "; ")]))
+    return _join(lines, "\n") if rows else _join(titles, "; ")
