@@ -3,6 +3,7 @@
 operation, parameters  The declaration of an operation, from which its interfaces are derived.
 operations             The operations of the core; `reading` and `sending` serve those of mail.
 locator, handle        Selecting a peer of the home, and opening it.
+conversation           An owner's messages to an agent, and its pause and cancel, from any machine.
 api                    The Python API.
 cli                    The command line.
 mcp                    The server that gives agents their tools.

@@ -245,6 +245,19 @@ class Classifier:
         squads = machine.squads if machine and machine.active else ()
         return [squad for squad in squads if self.roster and self.roster.is_owner(squad)] or [name]
 
+    def is_from_audience(self, message: StoredMessage, reply: StoredMessage) -> bool:
+        """Return whether a reply's author may answer a message (HOSTED-17).
+
+        An agent's owner, in person, can do so from any of their machines.
+        """
+        return message.is_addressed_to(reply.author) or (
+            self.is_agent(self._name)
+            and bool(message.is_local)
+            and not (reply.is_local or reply.auto or reply.agent)
+            and self.classify(message.audience) in OWNERS
+            and self.classify(reply.author, reply.key) in OWNERS
+        )
+
     def list_own_machines(self) -> list[str]:
         """Return the short names of the other machines that the roster gives to the local user."""
         user = self.list_users(self._name)[0]

@@ -441,6 +441,26 @@ class Handover:
     needs_folder: bool = False
 
 
+ControlAction = Literal["pause", "resume", "cancel"]
+
+
+@record(kw_only=True)
+class Control:
+    """The body of a user's request that their agent pause, resume, or cancel its turn."""
+
+    kind: ClassVar[str] = "control"
+    action: ControlAction
+
+
+@record(kw_only=True)
+class ControlResult:
+    """The body of the reply to a `Control`: whether it took effect, and a sentence for the user."""
+
+    kind: ClassVar[str] = "control-result"
+    is_applied: bool
+    text: Line
+
+
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -465,6 +485,8 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         UserDecision,
         Handled,
         Handover,
+        Control,
+        ControlResult,
     )
 }
 

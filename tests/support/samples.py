@@ -40,6 +40,8 @@ from soma_protocol.messages import (
     Answer,
     Body,
     Completion,
+    Control,
+    ControlResult,
     Copies,
     Dispute,
     Endorsement,
@@ -131,6 +133,8 @@ BODIES: tuple[Body, ...] = (
     UserDecision(id="a" * 16, digest="0" * 64, asked_at="2026-09-21T14:13:20Z", is_approved=True),
     Handled(ids=("a" * 26,)),
     Handover(key="A" * 43),
+    Control(action="pause"),
+    ControlResult(is_applied=True, text="books is paused"),
 )
 
 CHARTER = Charter(

@@ -1,6 +1,7 @@
 """Begin a turn, run it in a process of its own, and record its result.
 
     lifecycle  A turn's beginning, end and cancellation, as they affect its causes.
+    control    The owner's pause, resume and cancel from another machine.
     launcher   A tick's work for an agent, and the start of the process.
     __main__   The entry point of that process.
     context    The running turn: its environment, its log, and the reasons to stop it.

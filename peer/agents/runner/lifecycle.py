@@ -18,6 +18,7 @@ from peer.agents.turns import causes, outcomes
 from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
+from peer.agents.turns.succession import find_origin_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector, mask_secrets
 from peer.home.storage import state_keys, statistics
@@ -36,6 +37,7 @@ MAX_MESSAGE_BYTES_PER_TURN = 32_000  # A larger message gets a turn of its own.
 MAX_SUMMARY_CHARS = 4_000
 MAX_ERROR_CHARS = 400
 MAX_REMARKS = 5
+CANCELLATION_NOTICE = "The owner of {} has cancelled this request."
 _TITLE_CHARS = 80
 
 
@@ -318,10 +320,34 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
     Raises:
         NotFoundError: There is no such turn.
     """
+    turn, requests = drop_latest_turn(peer)
+    notices = [
+        send_notice(peer, turn, cause, CANCELLATION_NOTICE.format(peer.name))
+        for cause in requests
+        if causes.is_item_cause(cause.kind)
+    ]
+    return Cancellation(turn, requests, all(notices))
+
+
+def drop_latest_turn(
+    peer: LocalPeer, until_ms: int | None = None
+) -> tuple[TurnRecord, list[Cause]]:
+    """Cancel a turn like `cancel_turn`, but tell no sender, and return it with its requests.
+
+    Args:
+        peer: The agent.
+        until_ms: Spare the turns whose requests all arose after this Unix time.
+
+    Raises:
+        NotFoundError: There is no such turn.
+    """
     store = peer.home[TurnStore]
-    with peer.home.transaction():
+    with peer.home.db.atomic():
         begun = [
-            cause for cause in store.list_causes(*UNFINISHED_REQUEST_STATES) if cause.journal_id
+            cause
+            for cause in store.list_causes(*UNFINISHED_REQUEST_STATES)
+            if cause.journal_id
+            if until_ms is None or find_origin_ms(peer, cause) <= until_ms
         ]
         turns = [store.list_journal_turns(cause.journal_id or 0)[-1:] for cause in begun]
         turn = max((turn for latest in turns for turn in latest), default=None)
@@ -337,12 +363,7 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
             apply_event(peer, cause, "drop")
         _drop_outcomes(peer, turn.journal_id)
         peer.home[JournalStore].add_entry(turn.id, CANCELLATION, result="")
-    notices = [
-        send_notice(peer, turn, cause, f"The owner of {peer.name} has cancelled this request.")
-        for cause in requests
-        if causes.is_item_cause(cause.kind)
-    ]
-    return Cancellation(turn, requests, all(notices))
+    return turn, requests
 
 
 def _drop_outcomes(peer: LocalPeer, journal_id: int) -> None:

@@ -14,7 +14,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.policy import Action, allows, find_allowed_ids
+from peer.trust.policy import Action, allows, build_classifier, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Completion, ItemHead, Note
 from soma_protocol.page import ALL
@@ -40,7 +40,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
     if asked is None or reply.kind not in _REPLY_KINDS:
         return False
     question = find_message(peer, asked.subject)
-    is_from_audience = question is None or question.is_addressed_to(reply.author)
+    is_from_audience = question is None or build_classifier(peer).is_from_audience(question, reply)
     # The agent's own home offers a new insight as an answer, for which the wait does not end.
     if not (is_from_audience or (reply.is_internal and asked.state == "awaited")):
         return False
@@ -80,7 +80,7 @@ def settle_reordered_questions(peer: LocalPeer) -> None:
             (reply, head)
             for reply in peer.home.messages.list_thread(question.thread)
             if reply.kind in _REPLY_KINDS and not (reply.is_local or reply.is_internal)
-            if question.is_addressed_to(reply.author)
+            if build_classifier(peer).is_from_audience(question, reply)
             if (head := load_readable_head(reply)) and head.re == question.id
         ]
         if not replies:

@@ -18,7 +18,7 @@ from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.policy import is_from_owner
-from soma_protocol.messages import Handled, Handover, Item, Note, build_item
+from soma_protocol.messages import Body, Handled, Handover, Item, Note, build_item
 from soma_protocol.records import replace
 
 _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found within this time.
@@ -37,10 +37,10 @@ def is_in_doubt(agent: LocalPeer, journal_id: int) -> bool:
     """Return whether another machine may have begun one of a journal's requests."""
     until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
     requests = agent.home[TurnStore].list_requests(journal_id) if until_ms else []
-    return any(_find_origin_ms(agent, cause) <= until_ms for cause in requests)
+    return any(find_origin_ms(agent, cause) <= until_ms for cause in requests)
 
 
-def _find_origin_ms(agent: LocalPeer, cause: Cause) -> int:
+def find_origin_ms(agent: LocalPeer, cause: Cause) -> int:
     """Return the earliest time at which a machine could have known of a request."""
     if cause.routine:
         sql = 'SELECT due_at - ? * ("trigger" = ?) FROM routine_run WHERE subject = ?'
@@ -86,6 +86,11 @@ def _release_requests(agent: LocalPeer, author: str, handled: Handled) -> None:
 def refuse_dropped_message(agent: LocalPeer, message: StoredMessage) -> None:
     """Tell a sender that its message went with an agent that the owner has removed (HOSTED-5)."""
     note = Note(text=f"{agent.name} was removed before it confirmed this. Send it again if needed.")
-    head = compose_automatic(agent, note).head
+    queue_reply(agent, message, note)
+
+
+def queue_reply(agent: LocalPeer, message: StoredMessage, body: Body) -> None:
+    """Store an automatic reply to a message, which the next tick sends."""
+    head = compose_automatic(agent, body).head
     head = replace(head, re=message.id, thread=message.thread, depth=message.depth + 1)
-    agent.home.sent.add([build_item(head, note)], message.author, agent.clock.wall_ms())
+    agent.home.sent.add([build_item(head, body)], message.author, agent.clock.wall_ms())

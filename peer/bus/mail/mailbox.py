@@ -199,11 +199,23 @@ class Mailbox:
             reply
             for reply in thread
             if reply.audience != ALL
-            and stored.is_addressed_to(reply.author)
             and (reply.author != stored.author or self._is_internal_reply(stored, reply))
         ]
         pairs = zip(received, self.to_messages(received), strict=True)
-        return [(reply, message) for reply, message in pairs if message.re == stored.id]
+        return [
+            (reply, message)
+            for reply, message in pairs
+            if message.re == stored.id and self._is_from_audience(stored, reply)
+        ]
+
+    def _is_from_audience(self, stored: StoredMessage, reply: StoredMessage) -> bool:
+        if stored.is_addressed_to(reply.author):
+            return True
+        from peer.trust.policy import Classifier
+
+        roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)
+        address = to_full_address(self.identity.name, self.identity.cluster)
+        return Classifier(self.home, address, roster).is_from_audience(stored, reply)
 
     def _is_internal_reply(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""

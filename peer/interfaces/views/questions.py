@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from peer.bus.mail.hooks import get_routing
-from peer.bus.mail.sender import load_readable_head
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, format_author
 from peer.home.item_kinds import load_stored_item
@@ -15,8 +17,9 @@ from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.models import ActionItem
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import Action, find_allowed_ids
+from peer.trust.policy import Action, find_allowed_ids, list_own_machines
 from soma_protocol import DAY_MS
+from soma_protocol.errors import SomaError
 from soma_protocol.messages import Question
 
 _MAX_LISTED_MESSAGES = 5  # Further direct questions are summarized in one item.
@@ -123,8 +126,21 @@ def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage,
         if _is_former_member(peer, message.author):  # No reply could dismiss the question.
             continue
         item = load_stored_item(message.data, understood=True)
-        if isinstance(item.body, Question):
+        if isinstance(item.body, Question) and not _is_answered_elsewhere(peer, message):
             yield message, item.body.text
+
+
+def _is_answered_elsewhere(peer: LocalPeer, question: StoredMessage) -> bool:
+    """Return whether the user has replied to their agent from another machine."""
+    name = peer.short_name(question.author)
+    if not (get_authorization(peer).get_host(name) and list_own_machines(peer)):
+        return False
+    from peer.agents.status import open_agent_records
+
+    with suppress(SomaError), open_agent_records(peer, name) as agent:
+        if agent and (asked := find_message(agent, question.id)):
+            return Mailbox(agent.home, agent.identity).is_settled(asked)
+    return False
 
 
 def _is_former_member(peer: LocalPeer, address: str) -> bool:

@@ -30,6 +30,7 @@ from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.handler import FoundInsight, Received
 from soma_protocol.messages import (
+    Control,
     Copies,
     Handled,
     Handover,
@@ -188,6 +189,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         from peer.agents.turns import succession
 
         receiver = succession.receive_item
+    elif pending.kind == Control.kind and is_agent_home(peer.home):
+        from peer.agents.runner.control import receive_control
+
+        receiver = receive_control
     if handler is None and receiver is None:
         return []
     problems = []

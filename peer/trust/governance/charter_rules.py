@@ -32,6 +32,8 @@ from soma_protocol.governance.effective import (
     effect_for_audience,
 )
 from soma_protocol.messages import (
+    Control,
+    ControlResult,
     Copies,
     Erasure,
     Escalation,
@@ -59,6 +61,8 @@ EXEMPT_KINDS: Final = frozenset(
         UserDecision.kind,
         Handled.kind,
         Handover.kind,
+        Control.kind,
+        ControlResult.kind,
     )
 )
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.

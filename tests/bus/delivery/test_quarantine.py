@@ -429,6 +429,8 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
         "decision",
         "handled",
         "handover",
+        "control",
+        "control-result",
     }
     assert {message.kind for message in network.messages("scout")} == set(kinds) - never_mail
 

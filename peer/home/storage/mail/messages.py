@@ -237,6 +237,16 @@ class MessageStore(Store):
             max_items,
         )
 
+    def list_exchanged(self, addresses: Sequence[str], max_items: int) -> list[StoredMessage]:
+        """Return the direct mail from and to some addresses, newest first."""
+        return self._select_visible(
+            "item.kind IN ('note', 'question', 'answer', 'alert') AND item.audience <> 'all'"
+            " AND CASE WHEN item.is_local THEN item.audience ELSE item.author END"
+            f" IN ({', '.join('?' * len(addresses))}) ORDER BY item.row_id DESC LIMIT ?",
+            *addresses,
+            max_items,
+        )
+
     def list_thread(self, thread: str) -> list[StoredMessage]:
         """Return all items in a conversation, oldest first.
 

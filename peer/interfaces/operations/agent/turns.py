@@ -1,4 +1,4 @@
-"""`peer agent log`, `run`, `cancel`, `pause` and `resume`: control this machine's turns."""
+"""`peer agent log`, `run`, `cancel`, `pause` and `resume`: control an agent's turns."""
 
 from __future__ import annotations
 
@@ -29,18 +29,20 @@ from peer.agents.status import (
     read_turn_messages,
 )
 from peer.agents.turns.causes import describe_cause
-from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.limits import PAUSED_BY_USER, pause_agent, resume_agent
 from peer.agents.turns.store import TurnStore
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count, format_minute, format_timestamp, format_usd, one_line
+from peer.interfaces.conversation import control_agents
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_path
 from peer.service.tick.agents import tick_agent
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
+from soma_protocol.messages import ControlAction
 
 _MAX_SHOWN_FILES = 10
 _STOP_ATTEMPTS = 300
@@ -161,6 +163,8 @@ def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row
         NotFoundError: The agent has no such turn or routine.
         HumanNeededError: The routine is one of the owner's, which `agent.toml` defines.
     """
+    if routine is None and (line := _control_remote_agent(peer, name, "cancel")):
+        return Result({"name": name}, [line])
     [agent] = _open_agents(peer, name, is_all=False)
     if routine is not None:
         remove_routine(agent, routine)
@@ -201,12 +205,14 @@ def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[
 def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> Result[Row]:
     """Stop an agent; its mail waits.
 
-    Its turn ends, and no other starts until `peer agent resume`. This needs neither a signature
-    nor the shared folder.
+    Its turn ends, and no other starts until `peer agent resume`. This needs no signature, and
+    on the agent's own machine no shared folder.
 
     Args:
         is_all: All agents of this machine.
     """
+    if not is_all and (line := _control_remote_agent(peer, name, "pause")):
+        return Result({"paused": [name]}, [line, f"to continue: peer agent resume {name}"])
     agents = _open_agents(peer, name, is_all=is_all)
     for agent in agents:
         pause_agent(agent)
@@ -216,7 +222,8 @@ def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> R
     lines = [f"{output.bold(agent.name)} is paused" for agent in agents]
     lines.append(f"to continue: peer agent resume {name or '--all'}")
     value = {"paused": [agent.name for agent in agents]}
-    return Result(value, lines, on_shown=lambda: _announce(agents))
+    warnings = _list_left_out(peer, "pause") if is_all else []
+    return Result(value, lines, warnings, on_shown=lambda: _announce(agents))
 
 
 @operation(
@@ -232,6 +239,8 @@ def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> 
     Args:
         is_all: All agents of this machine.
     """
+    if not is_all and (line := _control_remote_agent(peer, name, "resume")):
+        return Result([{"name": name}], [line])
     agents = _open_agents(peer, name, is_all=is_all)
     counts = {agent.name: resume_agent(agent) for agent in agents}
     _announce(agents)
@@ -239,7 +248,32 @@ def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> 
     rows = [
         {"name": name, "retried": count, "reason": reasons[name]} for name, count in counts.items()
     ]
-    return Result(rows, map(_format_resumed, rows))
+    return Result(
+        rows, map(_format_resumed, rows), _list_left_out(peer, "resume") if is_all else []
+    )
+
+
+def _list_left_out(host: LocalPeer, action: ControlAction) -> list[str]:
+    """Name the agents of other machines that `--all` would otherwise have changed."""
+    return [
+        f"{agent.name} is on {agent.machine}; use `peer agent {action} {agent.name}`"
+        for agent in list_agents(host)
+        if not agent.is_local and (agent.reason == PAUSED_BY_USER) == (action == "resume")
+    ]
+
+
+def _control_remote_agent(host: LocalPeer, name: str | None, action: ControlAction) -> str:
+    """Send a request to an agent of another machine and return its result, or else return ""."""
+    names = [agent.name for agent in list_agents(host) if agent.name == name and not agent.is_local]
+    if not names:
+        return ""
+    [outcome] = control_agents(host, action, names)
+    text = output.sanitize_line(outcome.text)
+    if outcome.is_applied:
+        return text
+    if outcome.request_id and not outcome.is_confirmed:
+        raise TimedOutError(text, "watch it with `peer agent list`")
+    raise NotFoundError(text) if outcome.is_confirmed and action == "cancel" else SomaError(text)
 
 
 def _open_agents(host: LocalPeer, name: str | None, *, is_all: bool) -> list[LocalPeer]:

@@ -1,0 +1,265 @@
+"""Talk to an agent and control it as its owner, from any of the owner's machines.
+
+The terminal, the chat services and the dashboard share this module. A *conversation* is all mail
+between an agent and its owner in person, whichever machine wrote or received it. Only the agent has
+all of that, so a machine reads the agent's records or its copy of them, and adds its own mail.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from peer.agents.replication.receive import refresh_copies
+from peer.agents.runner.control import apply_control
+from peer.agents.status import AgentSummary, list_agents, open_agent_records, open_local_agents
+from peer.agents.turns.outcomes import SILENCE
+from peer.agents.turns.store import TurnStore
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.bus.mail.send import Sent, send_items
+from peer.bus.mail.sender import find_message
+from peer.home.caller import require_user
+from peer.home.clock import sleep_ms
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_timestamp, one_line
+from peer.home.validation import validate_text
+from peer.service.tick.agents import tick_agent, tick_unattended_agents
+from peer.service.tick.receiving import receive_only
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import list_own_machines
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import NotFoundError, SomaError
+from soma_protocol.messages import Answer, Body, Control, ControlAction, ControlResult, Question
+
+if TYPE_CHECKING:
+    from peer.bus.mail.attachments import AttachmentSource
+
+CONFIRMATION_TIMEOUT_MS = 10_000
+_POLL_INTERVAL_MS = 500
+# A turn reads its whole thread, so a long one ends at the next break in the conversation.
+_LONG_THREAD_MESSAGES = 100
+_BREAK_MS = 6 * HOUR_MS
+
+
+def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Message]:
+    """Return the last `limit` messages between an agent and its owner, oldest first.
+
+    Only this home is read; `refresh_copies` and a tick bring it up to date. A message that another
+    machine wrote or received is not in `host.home`, and counts as read.
+    """
+    machines = [host.address, *map(host.full_address, list_own_machines(host))]
+    with open_agent_records(host, name) as agent:
+        recorded = _list_mail(agent, machines, limit) if agent else []
+    own = _list_mail(host, [host.full_address(name)], limit)
+    by_id = {message.id: message for message in (*recorded, *own)}
+    # A clock that is behind must not put a reply before its message.
+    times: dict[str | None, str] = {}
+    session_mail: set[str] = set()
+    for message in by_id.values():
+        is_by_program = message.auto or "agent" in message.details
+        if (message.sender != name and is_by_program) or message.re in session_mail:
+            session_mail.add(message.id)
+        else:
+            times[message.id] = max(message.at, times.get(message.re, ""))
+    messages = [message for message in by_id.values() if message.id in times]
+    return sorted(messages, key=lambda message: times[message.id])[-limit:]
+
+
+def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int) -> list[Message]:
+    stored = peer.home.messages.list_exchanged(addresses, limit)
+    return Mailbox(peer.home, peer.identity).to_messages(stored[::-1])
+
+
+def find_open_question(host: LocalPeer, name: str, messages: Sequence[Message]) -> Message | None:
+    """Return the question that the owner's next text answers, given their conversation.
+
+    It is the agent's latest open one since the owner last wrote.
+    """
+    for message in reversed(messages):
+        if message.sender != name:
+            break
+        if _awaits_answer(host, name, message):
+            return message
+    return None
+
+
+def _awaits_answer(host: LocalPeer, name: str, message: Message) -> bool:
+    if message.sender != name or message.kind != Question.kind:
+        return False
+    with open_agent_records(host, name) as agent:
+        cause = agent.home[TurnStore].find_cause(SILENCE, message.id) if agent else None
+    return cause is None or cause.state == "awaited"
+
+
+def send_to_agent(
+    host: LocalPeer,
+    name: str,
+    text: str,
+    *,
+    attachments: Sequence[AttachmentSource] = (),
+    reply_to: str = "",
+    in_transaction: Callable[[], None] | None = None,
+) -> Sent:
+    """Continue the conversation with an agent, and start its turn if it runs on this machine.
+
+    The text answers the agent's open question. Any other is a question, so that a reply comes back.
+
+    Args:
+        host: The peer of the user's machine.
+        name: The agent's name.
+        text: The message.
+        attachments: Its files.
+        reply_to: The start of the id of the message to reply to, if not the latest one.
+        in_transaction: Called in the transaction that stores the message.
+
+    Raises:
+        NotFoundError: The agent or the message is unknown.
+        SomaError: The message is refused; see `send_items`.
+    """
+    _require_agent(name, get_authorization(host).list_agents())
+    text = validate_text(text)
+    if get_authorization(host).get_host(name) != host.name:
+        refresh_copies(host)
+    parent = _find_named_parent(host, name, reply_to) if reply_to else _choose_parent(host, name)
+    is_answer = parent is not None and _awaits_answer(host, name, parent)
+    body: Body = Answer(text=text) if is_answer else Question(text=text)
+
+    def commit() -> None:
+        if parent and (reply_to or is_answer) and (stored := find_message(host, parent.id)):
+            host.home.messages.mark_read([stored.row_id], host.clock.wall_ms())
+        if in_transaction:
+            in_transaction()
+
+    sent = send_items(
+        host,
+        [name],
+        [body],
+        re=parent.id if parent else None,
+        thread=parent.thread if parent else None,
+        files=attachments,
+        in_transaction=commit,
+    )
+    with suppress(SomaError):  # The message is stored, and the next tick starts the turn.
+        tick_unattended_agents(host)
+    return sent
+
+
+def _require_agent(name: str, names: Sequence[str]) -> None:
+    if name not in names:
+        remedy = f"choose from {', '.join(names)}" if names else "add one with `peer agent add`"
+        raise NotFoundError(f"there is no agent named {one_line(name, 40)}", remedy)
+
+
+def _choose_parent(host: LocalPeer, name: str) -> Message | None:
+    messages = list_conversation(host, name, _LONG_THREAD_MESSAGES)
+    if not messages:
+        return None
+    last = messages[-1]
+    is_long = all(message.id != last.thread for message in messages)
+    is_over = is_long and last.at < format_timestamp(host.clock.wall_ms() - _BREAK_MS)
+    return find_open_question(host, name, messages) or (None if is_over else last)
+
+
+def _find_named_parent(host: LocalPeer, name: str, prefix: str) -> Message:
+    with open_agent_records(host, name) as agent:
+        for peer in filter(None, (host, agent)):
+            if stored := find_message(peer, prefix):
+                return Mailbox(peer.home, peer.identity).to_message(stored)
+    raise NotFoundError(
+        f"message {one_line(prefix, 26)} of {name} has not reached {host.name}, or was erased",
+        "try again in a minute, or write without replying to it",
+    )
+
+
+class ControlOutcome(NamedTuple):
+    """The result of pausing or resuming an agent, or of cancelling its turn.
+
+    Attributes:
+        name: The agent's name.
+        machine: The name of its host.
+        is_confirmed: Whether the agent has answered the request.
+        text: A sentence for the user, which names the agent. Another machine may have written it.
+        is_applied: Whether the request has taken effect. It has not if there was nothing to cancel.
+        request_id: The id of the request to another machine, if one was sent.
+    """
+
+    name: str
+    machine: str
+    is_confirmed: bool
+    text: str
+    is_applied: bool = False
+    request_id: str = ""
+
+
+def control_agents(
+    host: LocalPeer, action: ControlAction, names: Sequence[str] | None = None
+) -> list[ControlOutcome]:
+    """Pause or resume some of the user's agents, or cancel their turns, on whichever machine.
+
+    Local agents come first, and need no shared folder. Other machines get
+    `CONFIRMATION_TIMEOUT_MS` to confirm; an unconfirmed request takes effect when it arrives.
+
+    Args:
+        host: The peer of the user's machine.
+        action: `pause`, `resume` or `cancel`.
+        names: The agents, or None for all of the user's.
+
+    Returns:
+        One outcome for each agent, sorted by name. One's failure does not affect the others.
+
+    Raises:
+        NotFoundError: The user has no agent with one of the names.
+        HumanNeededError: The caller is an agent.
+    """
+    require_user(host.caller, f"{action} agents")
+    agents = list_agents(host)
+    for name in names or ():
+        _require_agent(name, [agent.name for agent in agents])
+    agents = [agent for agent in agents if names is None or agent.name in names]
+    agents.sort(key=lambda agent: not agent.is_local)
+    outcomes = [_request_control(host, agent, action) for agent in agents]
+    for summary in (agent for agent in agents if agent.is_local):
+        with suppress(SomaError):  # The next scheduled tick announces the new state.
+            [local] = open_local_agents(host, host.folder, summary.name)
+            with closing(local.home):
+                tick_agent(local)
+    reachable = {agent.name for agent in agents if agent.state != "offline"}
+    deadline_ms = host.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS
+    for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
+        awaited = {entry.name for entry in outcomes if entry.request_id and not entry.is_confirmed}
+        if not awaited & reachable or host.clock.monotonic_ms() >= deadline_ms:
+            break
+        sleep_ms(_POLL_INTERVAL_MS)
+        with suppress(SomaError):
+            receive_only(host)
+        outcomes = [_add_result(host, outcome) for outcome in outcomes]
+    return sorted(outcomes)
+
+
+def _request_control(host: LocalPeer, agent: AgentSummary, action: ControlAction) -> ControlOutcome:
+    name, machine = agent.name, agent.machine
+    try:
+        if agent.is_local:
+            [local] = open_local_agents(host, host.folder, name)
+            with closing(local.home), local.home.transaction():
+                result = apply_control(local, action, host.clock.wall_ms())
+            return ControlOutcome(name, machine, True, result.text, result.is_applied)
+        sent = send_items(host, [name], [Control(action=action)], priority=1)
+    except SomaError as error:
+        return ControlOutcome(name, machine, False, f"cannot {action} {name}: {error}")
+    text = f"{name} has not confirmed the request to {action}, which applies once {machine} gets it"
+    return ControlOutcome(name, machine, False, text, request_id=sent.ids[0])
+
+
+def _add_result(host: LocalPeer, outcome: ControlOutcome) -> ControlOutcome:
+    for reply in host.home.messages.list_thread(outcome.request_id) if outcome.request_id else ():
+        if reply.author == host.full_address(outcome.name) and reply.understood:
+            result = load_stored_item(reply.data, understood=True).body
+            if isinstance(result, ControlResult):
+                return outcome._replace(
+                    is_confirmed=True, text=result.text, is_applied=result.is_applied
+                )
+    return outcome
