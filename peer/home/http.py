@@ -88,28 +88,30 @@ def post_json(url: str, payload: dict[str, Any], headers: Mapping[str, str]) -> 
 
 def send_request(
     url: str,
-    payload: dict[str, Any] | None,
+    payload: dict[str, Any] | bytes | None,
     headers: Mapping[str, str],
     timeout_s: int,
     *,
     use_proxy: bool = True,
     method: str | None = None,
+    max_bytes: int = _MAX_BODY_BYTES,
 ) -> HttpResponse:
     """Send a request and return the response, whatever its status.
 
     Args:
         url: The URL. Redirects are not followed.
-        payload: The JSON body of a POST request, or None for a GET request.
+        payload: The body of a POST request, as JSON unless it is bytes, or None for a GET request.
         headers: Additional request headers.
         timeout_s: The socket timeout.
         use_proxy: Whether the proxy in the environment applies.
         method: The method, if it is neither POST nor GET.
+        max_bytes: The size of the largest body to accept.
 
     Raises:
         HttpRequestError: The request is invalid, the connection failed or the body is too large.
     """
-    data = None
-    if payload is not None:
+    data = payload if isinstance(payload, bytes) else None
+    if data is None and payload is not None:
         data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
     all_headers = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
     proxies = urllib.request.ProxyHandler(None if use_proxy else {})
@@ -122,9 +124,9 @@ def send_request(
         except urllib.error.HTTPError as error:
             response = error
         with response:
-            content = response.read(_MAX_BODY_BYTES + 1)
-            if len(content) > _MAX_BODY_BYTES:
-                raise HttpRequestError(f"the response is larger than {_MAX_BODY_BYTES >> 20} MiB")
+            content = response.read(max_bytes + 1)
+            if len(content) > max_bytes:
+                raise HttpRequestError(f"the response is larger than {max_bytes >> 20} MiB")
             response.read()  # Only this call reports a body that is shorter than announced.
     except (OSError, http.client.HTTPException) as error:
         reason = error.reason if isinstance(error, urllib.error.URLError) else error

@@ -13,6 +13,7 @@ from peer.extensions.chat.bots.base import (
     Event,
     IncomingFile,
     MessagePart,
+    PrivateMessage,
     SendError,
     clean_file_name,
 )
@@ -90,7 +91,7 @@ class MemoryBot(Bot):
         )
         self._phone.messages.append(message)
 
-    def receive(self, cursor: str) -> list[Event]:
+    def _fetch_events(self, cursor: str) -> list[Event]:
         self._connect()
         return self._phone.events[int(cursor) if cursor.isdigit() else 0 :]
 
@@ -112,8 +113,23 @@ class MemoryBot(Bot):
     def show_typing(self) -> None:
         self._phone.typing_count += 1
 
-    def set_commands(self, commands: Mapping[str, str]) -> None:
-        self._phone.commands = dict(commands)
+    def start_pairing(self, code: str) -> str:
+        return code
+
+    def list_private_messages(self) -> list[PrivateMessage]:
+        user = self.account.user
+        return [
+            PrivateMessage(each.cursor, user, "owner", each.text) for each in self._phone.events
+        ]
+
+    def _locate_file(self, file: IncomingFile) -> str:
+        return file.handle
+
+    def _read_menu(self) -> dict[str, str]:
+        return self._phone.commands
+
+    def _write_menu(self, menu: Mapping[str, str]) -> None:
+        self._phone.commands = dict(menu)
 
     def close(self) -> None:
         pass

@@ -1,7 +1,7 @@
 """Read the bots in the settings, and open one.
 
-The setting `token` of a service names a variable or a file. That holds either the bare token, or the
-account as JSON, as a pairing has stored it.
+The setting `token` of a service names a variable or a file. That holds either the bare token, or
+the account as JSON, as a pairing has stored it.
 """
 
 from __future__ import annotations
@@ -10,10 +10,12 @@ import re
 from contextlib import suppress
 
 from peer.extensions.chat.bots.base import Bot, SendError
+from peer.extensions.chat.bots.telegram import TelegramBot
 from peer.extensions.chat.settings import DISCORD, TELEGRAM
 from peer.extensions.chat.wire import BotAccount, Service
 from peer.home.config.settings import Settings
 from peer.home.secret_files import read_secret
+from peer.home.version import format_install_command
 from soma_protocol import wire
 from soma_protocol.errors import RuleError
 from soma_protocol.records import replace
@@ -73,4 +75,13 @@ def open_bot(account: BotAccount) -> Bot:
 
 def load_bot_class(service: Service) -> type[Bot]:
     """Import the client of a service. Raise `SendError` if its library is not installed."""
-    raise SendError(f"this version has no client for {service}")
+    if service == "telegram":
+        return TelegramBot
+    try:
+        from peer.extensions.chat.bots.discord import DiscordBot
+    except ImportError:
+        raise SendError(
+            "Discord needs discord.py on each machine that reads the chat or notifies you",
+            f"install it with `{format_install_command('discord')}`",
+        ) from None
+    return DiscordBot

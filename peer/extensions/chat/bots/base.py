@@ -5,23 +5,37 @@ each event and stores that event's cursor, and then calls `wait`. The service ke
 a reader that is killed gets the unhandled ones again.
 
 Only what the paired user does in the private chat has content. No error contains the token.
+
+The bot's menu states the time of its latest pairing. A reader compares that with its own before it
+passes anything on, so a machine that slept through a later pairing handles nothing a second time.
 """
 
 from __future__ import annotations
 
+import hashlib
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from http import HTTPStatus
 from typing import ClassVar, NamedTuple, Self
 
 from peer.extensions.chat.bots.markup import StyledText, count_units, parse_markdown
 from peer.extensions.chat.wire import BotAccount
+from peer.home.http import HttpConnectionError, HttpRequestError, send_request
 from soma_protocol.errors import SomaError
 
 MAX_BUTTONS = 5
 MAX_BUTTON_DATA_BYTES = 64
 MAX_HEADER_CHARS = 300
 WAIT_S = 25
+TIMEOUT_S = 30
+UPLOAD_TIMEOUT_S = 300
+PAIRING_MESSAGE = re.compile(r"(?:/start )?(pair-[0-9a-f]{12})", re.IGNORECASE)
+UNUSABLE_MESSAGE = "Nothing was done: only text and files can be used."
+_PAIRING_ENTRY = "Show the help (paired %Y-%m-%d %H:%M:%S UTC)"
+_MAX_DESCRIPTION_CHARS = 100
 _MAX_FILE_NAME_BYTES = 120
 
 
@@ -122,6 +136,20 @@ class Event(NamedTuple):
     refusal: str = ""
     handle: str = ""
 
+    @property
+    def has_content(self) -> bool:
+        """Whether there is anything to handle."""
+        return bool(self.text or self.files or self.button_data or self.refusal)
+
+
+class PrivateMessage(NamedTuple):
+    """A text that anyone has typed to a bot in private, with the service's IDs and user name."""
+
+    id: str
+    user: str
+    user_name: str
+    text: str
+
 
 class Bot(ABC):
     """A connection to a bot, for one thread. Close it, or use it as a context manager.
@@ -130,17 +158,20 @@ class Bot(ABC):
 
     Attributes:
         account: The bot and its user.
+        token_help: Instructions for getting a token.
         max_text_units: The length of one message, as `measure_text` counts it.
         max_upload_bytes: The size of the largest file that the bot can send.
         max_download_bytes: The size of the largest file that it can fetch.
     """
 
+    token_help: ClassVar[str]
     max_text_units: ClassVar[int]
     max_upload_bytes: ClassVar[int]
     max_download_bytes: ClassVar[int]
 
     def __init__(self, account: BotAccount) -> None:
         self.account = account
+        self._is_superseded = False
 
     def __enter__(self) -> Self:
         return self
@@ -189,22 +220,51 @@ class Bot(ABC):
 
     @abstractmethod
     def send_part(self, part: MessagePart) -> None:
-        """Send one part. It waits out a rate limit of a few seconds."""
+        """Send one part. It waits out a rate limit that is short."""
 
-    @abstractmethod
     def receive(self, cursor: str) -> list[Event]:
         """Return the next events after a cursor, oldest first. Earlier ones may be deleted.
 
         "" and the cursor of another bot or pairing stand for the time of the pairing.
         """
+        events = [] if self._is_superseded else self._fetch_events(cursor)
+        if self.account.paired_at and any(event.has_content for event in events):
+            self._is_superseded = self.fetch_pairing_time() > self.account.paired_at
+        if self._is_superseded:
+            raise SendError(
+                "the bot was paired again, so this machine no longer reads it",
+                f"to read it here, run `peer config connect {self.account.service}`",
+            )
+        return [
+            Event(event.id, event.cursor) if PAIRING_MESSAGE.fullmatch(event.text) else event
+            for event in events
+        ]
 
     @abstractmethod
     def wait(self, cursor: str) -> None:
         """Return once there may be an event, or after `WAIT_S`. Only `receive` reports failures."""
 
-    @abstractmethod
     def download(self, file: IncomingFile, max_bytes: int) -> bytes:
         """Fetch a file. Exceeding `max_bytes` or `max_download_bytes` is a permanent error."""
+        max_bytes = min(max_bytes, self.max_download_bytes)
+        too_large = f"{file.name} is larger than {max_bytes / (1 << 20):.3g} MiB"
+        if file.size_bytes > max_bytes:
+            raise SendError(too_large, is_permanent=True)
+        url = self._locate_file(file)
+        if not re.fullmatch(r"https?://[!-~]+", url):
+            raise SendError(f"{file.name} has no valid address", is_permanent=True)
+        try:
+            response = send_request(url, None, {}, TIMEOUT_S, max_bytes=max_bytes)
+        except HttpConnectionError as error:
+            raise SendError(str(error)) from None
+        except HttpRequestError:
+            raise SendError(too_large, is_permanent=True) from None
+        if response.status != HTTPStatus.OK:
+            raise SendError(
+                f"the server returned HTTP {response.status} for {file.name}",
+                is_permanent=response.status < HTTPStatus.TOO_MANY_REQUESTS,
+            )
+        return response.content
 
     @abstractmethod
     def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
@@ -214,13 +274,70 @@ class Bot(ABC):
     def show_typing(self) -> None:
         """Show for about five seconds that an answer is on its way. A failure is ignored."""
 
-    @abstractmethod
     def set_commands(self, commands: Mapping[str, str]) -> None:
-        """Fill the menu, from names without a slash to descriptions. A choice arrives as text."""
+        """Fill the menu, from names without a slash to descriptions. A choice arrives as text.
+
+        This also records the account's pairing as the latest. Names that a service would refuse
+        are left out of the menu, and can still be typed.
+        """
+        menu = {
+            name: description[:_MAX_DESCRIPTION_CHARS]
+            for name, description in commands.items()
+            if re.fullmatch(r"[a-z0-9_]{1,32}", name)
+        }
+        paired_at = datetime.fromtimestamp(self.account.paired_at // 1000, UTC)
+        self._write_menu(menu | {"start": paired_at.strftime(_PAIRING_ENTRY)})
+
+    def fetch_pairing_time(self) -> int:
+        """Return the `paired_at` of the latest pairing, cut to a whole second, or 0 if unknown."""
+        entry = self._read_menu().get("start", "")
+        with suppress(ValueError):
+            paired_at = datetime.strptime(entry, _PAIRING_ENTRY).replace(tzinfo=UTC)
+            return int(paired_at.timestamp()) * 1000
+        return 0
+
+    @abstractmethod
+    def start_pairing(self, code: str) -> str:
+        """Check the token, and return instructions for sending a code to the bot."""
+
+    @abstractmethod
+    def list_private_messages(self) -> list[PrivateMessage]:
+        """Return the latest messages from anyone, after `start_pairing`. Some may be repeated."""
 
     @abstractmethod
     def close(self) -> None:
         """End the connection."""
+
+    @abstractmethod
+    def _fetch_events(self, cursor: str) -> list[Event]:
+        """Return the next events after a cursor."""
+
+    @abstractmethod
+    def _locate_file(self, file: IncomingFile) -> str:
+        """Return the URL of a file's content."""
+
+    @abstractmethod
+    def _read_menu(self) -> dict[str, str]:
+        """Return the description of each command."""
+
+    @abstractmethod
+    def _write_menu(self, menu: Mapping[str, str]) -> None:
+        """Replace the commands."""
+
+    def _build_event(self, number: int, position: tuple[int, int]) -> Event:
+        """Return an empty event for the service's number, whose cursor holds a position."""
+        scope = self._hash(f"paired {self.account.paired_at}")
+        return Event(self._hash(str(number)), f"{scope}:{position[0]}:{position[1]}")
+
+    def _parse_cursor(self, cursor: str) -> tuple[int, int] | None:
+        """Return the position in a cursor, or None if it is not from this bot and pairing."""
+        scope = self._hash(f"paired {self.account.paired_at}")
+        match = re.fullmatch(rf"{scope}:(\d+):(\d+)", cursor)
+        return (int(match[1]), int(match[2])) if match else None
+
+    def _hash(self, text: str) -> str:
+        key = ascii((self.account.service, self.account.bot_id, text))
+        return hashlib.sha256(key.encode()).hexdigest()[:12]
 
 
 def clean_file_name(name: str) -> str:
