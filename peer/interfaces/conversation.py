@@ -42,6 +42,7 @@ _POLL_INTERVAL_MS = 500
 # A turn reads its whole thread, so a long one ends at the next break in the conversation.
 _LONG_THREAD_MESSAGES = 100
 _BREAK_MS = 6 * HOUR_MS
+_RECENT_MESSAGES = 10
 
 
 def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Message]:
@@ -66,6 +67,21 @@ def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Messa
             times[message.id] = max(message.at, times.get(message.re, ""))
     messages = [message for message in by_id.values() if message.id in times]
     return sorted(messages, key=lambda message: times[message.id])[-limit:]
+
+
+def find_last_messages(host: LocalPeer) -> dict[str, str]:
+    """Return for each of the owner's agents the id of its last message, or "" if it has a reply."""
+    authorization = get_authorization(host)
+    machines = {host.name, *list_own_machines(host)}
+    hosts = {name: authorization.get_host(name) for name in authorization.list_agents()}
+    if (machines - {host.name}).intersection(hosts.values()):
+        refresh_copies(host)
+    ids = {name: "" for name in sorted(hosts) if hosts[name] in machines}
+    for name in ids:
+        with suppress(SomaError):  # One damaged agent must not hide the others.
+            for message in list_conversation(host, name, _RECENT_MESSAGES)[-1:]:
+                ids[name] = message.id if message.sender == name else ""
+    return ids
 
 
 def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int) -> list[Message]:
@@ -101,6 +117,7 @@ def send_to_agent(
     *,
     attachments: Sequence[AttachmentSource] = (),
     reply_to: str = "",
+    may_answer: bool = True,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
     """Continue the conversation with an agent, and start its turn if it runs on this machine.
@@ -113,6 +130,7 @@ def send_to_agent(
         text: The message.
         attachments: Its files.
         reply_to: The start of the id of the message to reply to, if not the latest one.
+        may_answer: False leaves an open question open, as for a text that someone else wrote.
         in_transaction: Called in the transaction that stores the message.
 
     Raises:
@@ -125,6 +143,8 @@ def send_to_agent(
         refresh_copies(host)
     parent = _find_named_parent(host, name, reply_to) if reply_to else _choose_parent(host, name)
     is_answer = parent is not None and _awaits_answer(host, name, parent)
+    if is_answer and not may_answer:
+        parent, is_answer = None, False
     body: Body = Answer(text=text) if is_answer else Question(text=text)
 
     def commit() -> None:

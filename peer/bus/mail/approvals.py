@@ -11,11 +11,11 @@ later step of the tick. Each step can be repeated, so a kill loses nothing.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from peer.bus.mail.send import send_items
 from peer.bus.mail.updates import send_update
-from peer.home.caller import get_agent_name
+from peer.home.caller import get_agent_name, require_user
 from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -90,6 +90,49 @@ class RemoteApprovals(ApprovalKind):
             reason=one_line(approval.reason, limits.line_chars_max),
         )
         send_items(self.peer, [approval.sender], [body], priority=1, in_transaction=mark_sent)
+
+
+def decide_shown_request(
+    peer: LocalPeer, host: str, decision: UserDecision, in_transaction: Callable[[], None]
+) -> Approval | None:
+    """Decide a shared request that the user has read elsewhere, even if no copy has arrived here.
+
+    Args:
+        peer: The local peer.
+        host: The name of the request's host, which is this or another of the user's machines.
+        decision: The decision, which the host compares with its open requests.
+        in_transaction: Called in the transaction that queues the decision for another machine.
+
+    Returns:
+        The decided request, or None if the decision is on its way to another machine.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+        NotFoundError: The request is known not to wait any more.
+        UsageError: It can only be denied, or applying the decision has failed.
+    """
+    require_user(peer.caller, "decide a request for approval")
+    store = peer.home[ApprovalStore]
+    closed = f"the request {decision.id} is already decided, has changed or was withdrawn"
+
+    def mark_sent() -> None:
+        for copy in store.select(kind=REMOTE_KIND, subject=f"{host}/{decision.id}"):
+            if (copy.digest, copy.at) != (decision.digest, decision.asked_at):
+                continue
+            if copy.state == _SENT:
+                raise NotFoundError(closed)
+            noun = "approval" if decision.is_approved else "denial"
+            store.save(replace(copy, state=_SENT, details=copy.details | {"decision": noun}))
+        in_transaction()
+
+    with lock_decisions(peer):
+        if host != peer.name:
+            send_items(peer, [host], [decision], priority=1, in_transaction=mark_sent)
+            return None
+        request = _find_open_request(peer, decision)
+        if request is None:
+            raise NotFoundError(closed)
+        return apply_decision(peer, request, approve=decision.is_approved, reason="", always=False)
 
 
 def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:

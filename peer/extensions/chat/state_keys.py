@@ -12,3 +12,4 @@ NOTIFIER_SIGNER = KeyFamily(TextKey, "notifier_signer")  # By author: the key th
 NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: a digest of the sent state.
 NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")
+CHAT_PROGRESS = KeyFamily(TextKey, "chat_progress")  # By bot and user.
