@@ -5,7 +5,7 @@ Modules:
     accounts    The bots in the settings, and `open_bot`.
     markup      Markdown as text with styles, which each service renders in its own way.
     telegram    Telegram, through its Bot API.
-    discord     Discord, through discord.py.
+    discord     Discord, through discord.py, with its escapes in `discord_markup`.
     pairing     Connecting a bot to its owner.
     election    Choosing the machine that reads a bot.
 

@@ -1,0 +1,312 @@
+"""A local server that follows Discord's descriptions of its HTTP API and its gateway."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from aiohttp import web
+
+from peer.extensions.chat.wire import BotAccount
+from tests.support.bots.phone import Origin, ShownMessage
+from tests.support.bots.server import Json, LocalServer, read_body
+
+BOT_ID = "42"
+_CHANNELS = {"owner": "70", "stranger": "71", "group": "72"}
+_EPOCH_MS = 1_420_070_400_000
+_SUPPRESS_EMBEDS = 4
+_MARKUP = re.compile(
+    r"\\(?P<plain>[^\sA-Za-z0-9])|<(?P<link>https?://[^\s>]+)>|(?P<address>https?://[^\s<]+)"
+    r"|```\n(?P<pre>.+?)\n```|`(?P<code>[^`]+)`|\*\*(?P<bold>.+?)\*\*|[*_](?P<italic>.+?)[*_]"
+    r"|~~(?P<strikethrough>.+?)~~|\|\|(?P<spoiler>.+?)\|\||\[(?P<masked>.+?)\]\(.+?\)"
+    r"|<(?P<tag>[@#t].+?)>|^ *(?:-#|#+|>+|-|\d+\.) (?P<block>)",
+    re.DOTALL | re.MULTILINE,
+)
+
+
+def _render(markdown: str, styles: list[tuple[str, str]]) -> str:
+    """Return roughly what an app shows, and collect the styles."""
+
+    def show(match: re.Match[str]) -> str:
+        style = str(match.lastgroup)
+        text = match[style]
+        if style not in ("plain", "link", "address"):
+            text = text if style in ("pre", "code") else _render(text, styles)
+            styles.append((style, text))
+        return text
+
+    return _MARKUP.sub(show, markdown)
+
+
+def _build_user(user_id: str, name: str) -> Json:
+    unset = dict.fromkeys(("avatar", "global_name", "primary_guild"))
+    flags = {"flags": 0, "public_flags": 0, "bot": user_id == BOT_ID}
+    return {"id": user_id, "username": name, "discriminator": "0", **flags, **unset}
+
+
+def _reply(body: Any, status: int = 200) -> web.Response:
+    headers = {"Content-Type": "application/json", "Via": "1.1 local"}
+    return web.Response(body=json.dumps(body).encode(), status=status, headers=headers)
+
+
+def _refuse(status: int, code: int) -> web.Response:
+    return _reply({"code": code, "message": "Refused"}, status)
+
+
+class DiscordServer(LocalServer):
+    """Discord. A press reaches only a client that is connected to the gateway.
+
+    Attributes:
+        session_count: The number of sessions that clients have started at the gateway.
+        age_s: Set it to date the next messages back.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.account = BotAccount("discord", "", "NDI.made-up.token-of-a-local-bot", "7")
+        self.session_count = 0
+        self.age_s = 0
+        self._bot = _build_user(BOT_ID, "shop_bot")
+        self._history: dict[str, Json] = {}
+        self._interactions: dict[str, tuple[float, Json]] = {}
+        self._sockets: list[web.WebSocketResponse] = []
+        self._last_id = self._sequence = 0
+
+    @property
+    def has_listener(self) -> bool:
+        return bool(self._sockets)
+
+    def type(
+        self,
+        text: str,
+        *,
+        reply_to: ShownMessage | None = None,
+        files: Mapping[str, bytes] | None = None,
+        is_forwarded: bool = False,
+        origin: Origin = "owner",
+    ) -> None:
+        if len(text) > 2000:  # The apps turn a long text into a file.
+            text, files = "", {**(files or {}), "message.txt": text.encode()}
+        fields = self._build_content(text, files or {})
+        if is_forwarded:
+            fields = self._build_content("", {}) | {"message_snapshots": [{"message": fields}]}
+            fields["message_reference"] = {"type": 1, "channel_id": "1", "message_id": "1"}
+        if reply_to:
+            original = self._history[str(reply_to.id)]
+            reference = {"type": 0, "channel_id": _CHANNELS[origin], "message_id": original["id"]}
+            fields |= {"type": 19, "message_reference": reference, "referenced_message": original}
+        self._run(self._add_message(self._get_user(origin), fields, origin))
+
+    def press_data(self, message: ShownMessage, data: str, *, origin: Origin = "owner") -> None:
+        button = {"custom_id": data, "component_type": 2}
+        self._run(
+            self._interact(origin, type=3, data=button, message=self._history[str(message.id)])
+        )
+
+    def choose_command(self, name: str, text: str, *, origin: Origin = "owner") -> None:
+        """Use the menu."""
+        options = [{"type": 3, "name": "text", "value": text}]
+        data = {"id": "1", "type": 1, "name": name, "options": options}
+        self._run(self._interact(origin, type=2, data=data))
+
+    def close_gateway(self, code: int) -> None:
+        for socket in list(self._sockets):
+            self._run(socket.close(code=code))
+
+    def _get_user(self, origin: Origin) -> Json:
+        return _build_user("666" if origin == "stranger" else self.account.user, origin)
+
+    def _get_channel(self, origin: Origin) -> Json:
+        kind = 3 if origin == "group" else 1
+        recipients = [self._get_user(origin)]
+        return {"id": _CHANNELS[origin], "type": kind, "flags": 0, "recipients": recipients}
+
+    def _create_id(self) -> str:
+        now_ms = int((time.time() - self.age_s) * 1000)
+        self._last_id = max(self._last_id + 1, (now_ms - _EPOCH_MS) << 22)
+        return str(self._last_id)
+
+    def _build_content(self, text: str, files: Mapping[str, bytes]) -> Json:
+        attachments = []
+        for name, content in files.items():
+            url = f"{self.account.url}/attachments/{len(self.contents)}"
+            self.contents.append(content)
+            urls = {"url": url, "proxy_url": url}
+            attachments.append({"id": "1", "filename": name, "size": len(content), **urls})
+        empty: Json = {key: [] for key in ("mentions", "mention_roles", "embeds", "components")}
+        times = {"timestamp": "2026-01-01T00:00:00+00:00", "edited_timestamp": None}
+        return {
+            "type": 0,
+            "flags": 0,
+            "content": text,
+            "attachments": attachments,
+            **empty,
+            **times,
+        }
+
+    async def _add_message(self, author: Json, fields: Json, origin: Origin = "owner") -> Json:
+        message = fields | dict.fromkeys(("pinned", "mention_everyone", "tts"), False)
+        message |= {"id": self._create_id(), "channel_id": _CHANNELS[origin], "author": author}
+        if origin == "owner":
+            self._history[message["id"]] = message
+        await self._publish(
+            "MESSAGE_CREATE", message | ({"guild_id": "9"} if origin == "group" else {})
+        )
+        return message
+
+    async def _interact(self, origin: Origin, **fields: Any) -> None:
+        fields |= {"id": self._create_id(), "application_id": BOT_ID, "token": "t", "version": 1}
+        fields |= {"user": self._get_user(origin), "channel": self._get_channel(origin)}
+        fields |= {"context": 2 if origin == "group" else 1, "attachment_size_limit": 10 << 20}
+        self._interactions[fields["id"]] = (time.monotonic() + 3, fields)
+        await self._publish("INTERACTION_CREATE", fields)
+
+    async def _publish(self, event: str, data: Json, *sockets: web.WebSocketResponse) -> None:
+        self._sequence += 1
+        for socket in sockets or list(self._sockets):
+            with suppress(ConnectionError):
+                await socket.send_json({"op": 0, "s": self._sequence, "t": event, "d": data})
+
+    async def _serve_gateway(self, request: web.Request) -> web.WebSocketResponse:
+        socket = web.WebSocketResponse()
+        await socket.prepare(request)
+        await socket.send_json({"op": 10, "d": {"heartbeat_interval": 41_250}})
+        try:
+            async for frame in socket:
+                match frame.json():
+                    case {"op": 1}:
+                        await socket.send_json({"op": 11})
+                    case {"op": 2, "d": {"token": self.account.token, "intents": 4096}}:
+                        self.session_count += 1
+                        ready = {"user": self._bot, "guilds": [], "session_id": "s"}
+                        ready["resume_gateway_url"] = str(request.url)
+                        self._sockets.append(socket)
+                        await self._publish("READY", ready, socket)
+                    case {"op": 6, "d": {"token": self.account.token}}:
+                        self._sockets.append(socket)
+                        await self._publish("RESUMED", {}, socket)
+                    case _:
+                        await socket.close(code=4004)
+        finally:
+            self._sockets = [each for each in self._sockets if each is not socket]
+        return socket
+
+    async def _respond(self, request: web.Request) -> web.StreamResponse:
+        path = request.path.split("/")[1:]
+        if path == ["socket"]:
+            return await self._serve_gateway(request)
+        if path[0] == "attachments":
+            return web.Response(body=self.contents[int(path[1])])
+        fields, files = await read_body(request)
+        fields = json.loads(fields["payload_json"]) if "payload_json" in fields else fields
+        is_authorized = request.headers.get("Authorization") == f"Bot {self.account.token}"
+        if not is_authorized and path[0] != "interactions":
+            return _refuse(401, 0)
+        self.requests.append((f"{request.method} {request.path}", fields))
+        match request.method, *path:
+            case "POST", "interactions", number, "t", "callback":
+                response = await self._answer(number, fields)
+            case "POST", "channels", "70", "messages":
+                response = await self._limit_rate(fields, files)
+            case "POST", "channels", "70", "typing":
+                self.typing_count += 1
+                response = web.Response(status=204)
+            case route:
+                body = self._call(route, fields)
+                response = _refuse(404, 0) if body is None else _reply(body)
+        return response
+
+    def _call(self, route: tuple[str, ...], fields: Any) -> Any:
+        body: Any = None
+        match route:
+            case "GET", "users", "@me":
+                body = self._bot | {"mfa_enabled": False, "locale": "en-US"}
+            case "GET", "oauth2", "applications", "@me":
+                body = self._describe_application()
+            case "GET", "gateway":
+                body = {"url": self.account.url.replace("http", "ws") + "/socket"}
+            case "POST", "users", "@me", "channels":
+                is_known = str(fields["recipient_id"]) == self.account.user
+                body = self._get_channel("owner") if is_known else None
+            case "GET", "channels", "70", "messages":
+                later = [key for key in self._history if int(key) > int(fields["after"])]
+                body = [self._history[key] for key in reversed(later[: int(fields["limit"])])]
+            case "PATCH", "channels", "70", "messages", number:
+                (shown,) = (each for each in self.messages if each.id == int(number))
+                shown.buttons = _read_buttons(fields)
+                body = self._history[number]
+            case method, "applications", "42", "commands":
+                if method == "PUT":
+                    assert all(0 < len(each["description"]) <= 100 for each in fields)
+                    self.commands = {each["name"]: each["description"] for each in fields}
+                common: Json = {"id": "1", "application_id": BOT_ID, "version": "1", "type": 1}
+                common["default_member_permissions"] = None
+                entries = self.commands.items()
+                body = [common | {"name": name, "description": text} for name, text in entries]
+        return body
+
+    def _describe_application(self) -> Json:
+        counts = ("guild", "user_install", "user_authorization")
+        urls = ("interactions_endpoint_url", "role_connections_verification_url")
+        return {
+            "id": BOT_ID,
+            "owner": self._get_user("owner"),
+            "flags_new": "0",
+            **dict.fromkeys(("name", "description", "verify_key"), "shop"),
+            **dict.fromkeys(("icon", "type", "team", *urls)),
+            **dict.fromkeys(("bot_public", "bot_require_code_grant"), False),
+            **dict.fromkeys(("flags", "explicit_content_filter"), 0),
+            **dict.fromkeys(("redirect_uris", "eligible_oauth2_scopes"), ()),
+            **{f"approximate_{name}_count": 1 for name in counts},
+        }
+
+    async def _answer(self, number: str, fields: Json) -> web.Response:
+        deadline_s, interaction = self._interactions.pop(number, (0.0, {}))
+        if time.monotonic() > deadline_s:
+            return _refuse(404, 10062)
+        self.acknowledged_count += 1
+        summary = {"id": number, "type": interaction["type"]}
+        if fields["type"] == 4:
+            origin = summary | {"user": interaction["user"], "authorizing_integration_owners": {}}
+            await self._show(fields["data"], {}, type=20, interaction_metadata=origin)
+        return _reply({"interaction": summary})
+
+    async def _limit_rate(self, fields: Json, files: dict[str, bytes]) -> web.Response:
+        if wait_s := self._count_message():
+            body = {"code": 0, "message": "Too fast", "retry_after": wait_s, "global": False}
+            response = _reply(body, 429)
+            response.headers["Retry-After"] = str(math.ceil(wait_s))
+        else:
+            response = await self._show(fields, files)
+        reset_s = max(self._window_end_s - time.monotonic(), 0) + 0.001
+        bucket = {"Bucket": "messages", "Limit": self.rate_limit[0], "Remaining": self._remaining}
+        bucket |= {"Reset": time.time() + reset_s, "Reset-After": reset_s}
+        response.headers.update({f"X-RateLimit-{key}": str(each) for key, each in bucket.items()})
+        return response
+
+    async def _show(self, fields: Json, files: dict[str, bytes], **extra: Any) -> web.Response:
+        content = (fields.get("content") or "").strip()
+        if len(content) > 2000 or not (content or files):
+            return _refuse(400, 50035)
+        if any(len(each) > 10 << 20 for each in files.values()):
+            return _refuse(413, 40005)
+        styles: list[tuple[str, str]] = []
+        text = _render(content, styles)
+        if "://" in content and not fields.get("flags", 0) & _SUPPRESS_EMBEDS:
+            styles.append(("preview", text))
+        if "@" in content and fields.get("allowed_mentions", {}).get("parse") != []:
+            styles.append(("mention", text))
+        message = await self._add_message(self._bot, self._build_content(content, files) | extra)
+        shown = ShownMessage(int(message["id"]), text, files, _read_buttons(fields), styles)
+        self.messages.append(shown)
+        return _reply(message)
+
+
+def _read_buttons(fields: Json) -> dict[str, str]:
+    rows = fields.get("components", ())
+    return {button["label"]: button["custom_id"] for row in rows for button in row["components"]}
