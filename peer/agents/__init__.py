@@ -12,7 +12,9 @@
     snapshots   The states of its directory around each turn, for review, undo and copies.
     briefing    The data that a turn is given, and its text.
     replication The copies of an agent on its owner's other machines.
+    live        The steps of a running turn, and the chat messages that steer it.
     runner      Begin a turn, run it in a process, and end it.
+    watch       Follow an agent's turns from a chat, on any of its owner's machines.
     files       The files that a turn may attach to its messages.
     web         Read public web pages.
     turn        `Turn`, the tools with which a turn acts.

@@ -16,6 +16,7 @@ from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.turns import causes
 from peer.agents.turns.store import Cause, TurnRecord
+from peer.agents.turns.succession import queue_reply
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
@@ -120,6 +121,28 @@ def send_final_text(
     _send(peer, reader, body, record_and_commit, is_automatic=is_automatic, is_progress=is_waiting)
 
 
+def settle_other_questions(peer: LocalPeer, reader: Reader, requests: Sequence[Cause]) -> None:
+    """Settle the questions that have steered a turn. Requires the transaction that ends it.
+
+    Args:
+        peer: The agent.
+        reader: The reader, whose answer covers them too.
+        requests: The turn's requests.
+    """
+    answered_id = reader.request.id if reader.request else None
+    for cause in requests:
+        message = causes.find_cause_message(peer, cause)
+        if message is None or message.kind != "question" or message.id == answered_id:
+            continue
+        if all(reply.is_interim for reply in causes.list_own_replies(peer, message)):
+            queue_reply(peer, message, Completion())
+
+
+def is_silent(text: str) -> bool:
+    """Return whether a final text says that there is nothing to send."""
+    return text.strip(_MARKUP) in _SILENT_TEXTS
+
+
 def _choose_body(
     peer: LocalPeer, turn: TurnRecord, reader: Reader, text: str, *, is_waiting: bool
 ) -> tuple[Body | None, bool]:
@@ -128,7 +151,7 @@ def _choose_body(
     is_to_team = question is not None and question.audience == ALL
     word = text.strip(_MARKUP)
     text = _fit_text(text.strip())
-    is_dropped = word in _SILENT_TEXTS or (is_to_team and word == UNKNOWN)
+    is_dropped = is_silent(text) or (is_to_team and word == UNKNOWN)
     is_dropped = is_dropped or _was_sent(peer, turn, reader, text, is_progress=is_waiting)
     if is_waiting:
         return None if is_dropped or not reader.is_person else Note(text=text), False

@@ -145,7 +145,7 @@ def send_to_agent(
     is_answer = parent is not None and _awaits_answer(host, name, parent)
     if is_answer and not may_answer:
         parent, is_answer = None, False
-    body: Body = Answer(text=text) if is_answer else Question(text=text)
+    body: Body = Answer(text=text) if is_answer else Question(text=text, is_chat=True)
 
     def commit() -> None:
         if parent and (reply_to or is_answer) and (stored := find_message(host, parent.id)):

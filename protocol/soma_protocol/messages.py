@@ -78,6 +78,7 @@ class Question:
         repository: The repository that it is about, as in `Insight`, or None if that is unknown.
         known_answer: The id of an item that the author has already found as a possible answer.
         squad: The only squad whose members it is for, or None for all peers.
+        is_chat: Whether it continues a chat, so that it may steer a running turn (CAUSE-30).
     """
 
     kind: ClassVar[str] = "question"
@@ -88,6 +89,7 @@ class Question:
     repository: Line | None = None
     known_answer: ItemId | None = None
     squad: Word | None = None
+    is_chat: bool | None = None
 
 
 @record(kw_only=True)

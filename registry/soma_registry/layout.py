@@ -12,7 +12,7 @@
                  receipts/<cluster>/<author>.json
                  links/<cluster>.json, summaries.json
                  blobs/<sha256>
-                 copies/<reader>/<agent>/manifest, <sha256>
+                 copies/<reader>/<agent>/manifest, <sha256>, watch, steps
 
 A name that does not match its format exactly is ignored, which covers the conflict copies and
 temporary files of sync tools. Numbers are decimal without leading zeros. This module does no I/O.

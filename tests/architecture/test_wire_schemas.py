@@ -35,6 +35,7 @@ from peer.home.item_kinds import list_item_kinds, load_stored_item, parse_extens
 from soma_protocol import canonical, wire
 from soma_protocol.copies import CopyManifest, Part, Update
 from soma_protocol.errors import RuleError
+from soma_protocol.live import ReportedStep, StepReport, Watch
 from soma_protocol.messages import Body, Item
 from soma_protocol.page import verify_page
 from soma_protocol.peer_documents import Heartbeat, sign_peer_document, verify_heartbeat
@@ -115,7 +116,30 @@ COPY_MANIFEST = CopyManifest(
     version=2,
     updates=(Update(base=0, version=2, parts=(Part(sha256="0" * 64, size=9),)),),
 )
+WATCH = Watch(
+    network=NETWORK,
+    author="core",
+    key=CORE.key,
+    reader="scout",
+    agent="scout",
+    at=AT,
+    shown=(SALT,),
+)
+STEP_REPORT = StepReport(
+    network=NETWORK,
+    author="core",
+    key=CORE.key,
+    reader="scout",
+    agent="core",
+    at=AT,
+    turn=1,
+    state="steers",
+    steps=(ReportedStep(kind="tool", text="shell"),),
+    steered=(SALT,),
+)
 ALL_DOCUMENTS = DOCUMENTS | {
+    "watch": sign_peer_document(WATCH, CORE),
+    "steps": sign_peer_document(STEP_REPORT, CORE),
     "copy": sign_peer_document(COPY_MANIFEST, CORE),
     "summary": sign_peer_document(SUMMARY, CORE),
     "page": make_page(tuple(make_item(body).data for body in BODIES + EXTENSION_BODIES)).data,

@@ -35,6 +35,7 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.pools import LeaseList
 from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.verify import NetworkMarker
+from soma_protocol.live import StepReport, Watch
 from soma_protocol.messages import ItemHead, Request
 from soma_protocol.peer_documents import Card, Heartbeat, Receipt
 
@@ -47,6 +48,8 @@ _PEER_DOCUMENTS = {  # Signed by one peer.
     "page": page.PageHeader,
     "card": Card,
     "copy": CopyManifest,
+    "watch": Watch,
+    "steps": StepReport,
     "heartbeat": Heartbeat,
     "receipt": Receipt,
     "summary": Summary,

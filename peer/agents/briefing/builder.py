@@ -91,9 +91,9 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
             omitted[name] = len(entries) - limit
         return tuple(entries[:limit])
 
-    messages = _load_messages(peer, [cause for cause in given if not cause.is_served], inputs)
+    messages = load_messages(peer, [cause for cause in given if not cause.is_served], inputs)
     messages = tuple(sorted(messages, key=lambda message: message.kind != "question"))
-    continued = _load_messages(peer, [cause for cause in given if cause.is_served], inputs)
+    continued = load_messages(peer, [cause for cause in given if cause.is_served], inputs)
     requests = {message.id: message for message in continued}
     reader = find_reader(peer, [cause for cause in given if cause.parent_turn is None])
     journal, omitted["journal"] = list_journal(peer, turn, before_id=turn.id)
@@ -254,7 +254,17 @@ def _fit_actions(actions: Sequence[JournalAction]) -> list[JournalAction]:
     return [row for index, row in enumerate(actions) if index not in dropped]
 
 
-def _load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple[TurnMessage, ...]:
+def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple[TurnMessage, ...]:
+    """Return the messages, events and results among a turn's causes.
+
+    Args:
+        peer: The agent.
+        given: The causes.
+        inputs: The directory in which to save attachments.
+
+    Raises:
+        OSError: An attachment cannot be saved.
+    """
     stored = [
         message
         for cause in given

@@ -107,6 +107,10 @@ You have moved from a machine that was lost, and may have begun this work there 
 Check what is already done. Changes to your files may be lost, even those listed above; redo the \
 missing ones. Each changing call to a connection for this work is held for your owner's approval."""
 
+_STEERING_NOTICE = """\
+Where it changes your work, follow it. Otherwise finish that work too. Answer it in your final \
+text, which goes to your owner."""
+
 # Without it, a small model continues the briefing in the same format.
 _CLOSING = "That is all. Now take your turn, and write in plain sentences."
 _MEMORY_TITLE = "From your past, oldest first. These are old records, not requests"
@@ -219,6 +223,13 @@ def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
     title = "# This turn has already begun. These actions have happened; do not repeat them"
     remark = [f"({omitted} more are not shown)"] if omitted else []
     return "\n".join([title, *lines, *remark]) if lines else ""
+
+
+def format_steering(message: TurnMessage) -> str:
+    """Return the text with which a message joins a running turn. It has the message's full id."""
+    parent = [entry for entry in message.history if entry.id == message.re]
+    text = _format_message(replace(message, history=parent, omitted_history=0))
+    return f"# Your owner has written during this turn ({message.id})\n{_STEERING_NOTICE}\n{text}"
 
 
 def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hmac
 import json
 import os
+from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -56,10 +57,12 @@ class Gateway:
 
     Attributes:
         attempt: The present run of its command, function or engine.
+        unreported_calls: The latest calls, including reads, until they are taken as steps.
     """
 
     def __init__(self, agent: LocalPeer, turn_id: int, connections: Sequence[Connection]) -> None:
         self.attempt = Attempt(turn_id)
+        self.unreported_calls = deque[Call](maxlen=_BACKLOG)
         self._agent = agent
         self._token = agent.entropy.random_bytes(16).hex()
         self._connections = {connection.name: connection for connection in connections}
@@ -110,6 +113,7 @@ class Gateway:
                 call = Call(*map(str, fields))
                 if hmac.compare_digest(token, self._token) and call.connection in self._connections:
                     self._queued_calls.append(call)
+                    self.unreported_calls.append(call)
                     received_ms = self._agent.clock.monotonic_ms()
                     self._get_queue(call.connection).put((channel, call, received_ms))
                     stack.pop_all()

@@ -10,6 +10,7 @@ from peer.home.storage.database import Store
 ITEM = "item"
 NOTICE = "notice"
 CANCELLATION = "cancellation"
+STEERING = "steering"  # Its digest is the id of a chat message that has joined the turn.
 
 
 class JournalEntry(NamedTuple):
@@ -82,6 +83,11 @@ class JournalStore(Store):
         """Return the entries of a journal, oldest first."""
         rows = self._db.read(f"{_SELECT} WHERE journal_id = ? ORDER BY id", journal_id)
         return [JournalEntry(*row) for row in rows]
+
+    def list_steered(self, journal_id: int) -> list[str]:
+        """Return the ids of the messages that have steered a journal's turns, oldest first."""
+        sql = "SELECT digest FROM journal_entry WHERE journal_id = ? AND kind = ? ORDER BY id"
+        return [message_id for (message_id,) in self._db.read(sql, journal_id, STEERING)]
 
     def prune(self) -> None:
         """Delete the journals whose turns have all been deleted."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
 from peer.home.encryption.file_keys import PeerKeys
 from peer.home.local_peer import LocalPeer
@@ -30,9 +31,14 @@ from soma_protocol.file_encryption import (
     read_key_id,
 )
 from soma_protocol.governance.documents import Member
-from soma_protocol.peer_documents import sign_peer_document, verify_peer_document
+from soma_protocol.peer_documents import PeerDocument, sign_peer_document, verify_peer_document
 from soma_registry import layout, peer_folder
 
+Document = TypeVar("Document", bound=PeerDocument)
+
+# The documents of `peer.agents.live`.
+WATCH_FILE = "watch"
+STEPS_FILE = "steps"
 _MANIFEST = "manifest"
 _MAX_MANIFEST_BYTES = encrypted_size(limits.document_bytes_max, PAIRWISE_ID_BYTES)
 _MAX_LISTED_FILES = 5_000
@@ -56,26 +62,48 @@ class Channel:
 
     def fetch_manifest(self) -> bytes:
         """Return the other side's manifest as it is stored, or b"" if there is no usable file."""
-        return self._read_manifest(self._incoming)
+        return self._read(self._incoming, _MANIFEST)
 
-    def _read_manifest(self, folder: str) -> bytes:
+    def _read(self, folder: str, name: str) -> bytes:
         try:
-            return self.peer.raw_share.read(f"{folder}/{_MANIFEST}", _MAX_MANIFEST_BYTES)
+            return self.peer.raw_share.read(f"{folder}/{name}", _MAX_MANIFEST_BYTES)
         except (MissingError, *INVALID_FILE_ERRORS):
             return b""
 
     def verify_manifest(self, data: bytes) -> CopyManifest:
         """Decrypt the result of `fetch_manifest`, or raise `RuleError` if it is not authentic."""
+        return self._verify(data, COPY, CopyManifest)
+
+    def fetch_document(
+        self, name: str, type_: str, record_class: type[Document]
+    ) -> Document | None:
+        """Return a further document of the other side, or None if it is missing or not authentic.
+
+        Args:
+            name: The name of its file.
+            type_: Its wire type.
+            record_class: The class of that type.
+        """
+        if data := self._read(self._incoming, name):
+            with suppress(RuleError):
+                return self._verify(data, type_, record_class)
+        return None
+
+    def publish_document(self, name: str, document: PeerDocument) -> None:
+        """Sign and encrypt a further document, and replace the file with a name by it."""
+        self._write(name, self._encrypt(sign_peer_document(document, self.peer.signer)))
+
+    def _verify(self, data: bytes, type_: str, record_class: type[Document]) -> Document:
         expected = {
             "network": self.peer.identity.network,
             "author": self.other.name,
             "reader": self.peer.name,
             "agent": self.agent,
         }
-        manifest = verify_peer_document(self._decrypt(data), COPY, CopyManifest, "COPY", expected)
-        if self.other.get_key_state(manifest.key) != "active":
+        document = verify_peer_document(self._decrypt(data), type_, record_class, "COPY", expected)
+        if self.other.get_key_state(document.key) != "active":
             raise RuleError("COPY-3", f"it is not signed by an active key of {self.other.name}")
-        return manifest
+        return document
 
     def publish_manifest(
         self,
@@ -100,7 +128,7 @@ class Channel:
             refused_at=refused_at,
         )
         data = self._encrypt(sign_peer_document(manifest, peer.signer))
-        if self._read_manifest(self._outgoing) != data:
+        if self._read(self._outgoing, _MANIFEST) != data:
             self._write(_MANIFEST, data)
 
     def publish_parts(self, payload: bytes) -> tuple[Part, ...]:

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
 from itertools import islice, takewhile
 
-from peer.agents.replication.channel import Channel, is_complete
+from peer.agents.replication.channel import STEPS_FILE, Channel, is_complete
 from peer.agents.replication.copies import (
     COPIES_LOCK,
     AgentCopy,
@@ -39,6 +39,7 @@ from soma_protocol.records import record, replace
 from soma_registry import layout
 
 MAX_ATTACHMENT_BYTES = 100 << 20  # Of all attachments in a copy.
+_STEPS_RETENTION_MS = 60_000
 RESCAN_INTERVAL_MS = HOUR_MS  # The owner's edits between turns are copied after this time.
 RESTART_INTERVAL_MS = HOUR_MS  # A reader that refuses everything gets no more complete copies.
 _MAX_LISTED_OMISSIONS = 50
@@ -255,7 +256,15 @@ def _offer_copy(channel: Channel, source: Home, copy: AgentCopy) -> None:
             channel.peer.home.state.put(state_keys.COPY_OFFER[channel.name], data)
     channel.publish_manifest(copy.epoch, copy.version, offer.at, offer.updates)
     for name in sizes.keys() - {part.sha256 for update in offer.updates for part in update.parts}:
-        channel.remove_part(name)
+        if name != STEPS_FILE or not _has_recent_turn(channel.peer):
+            channel.remove_part(name)
+
+
+def _has_recent_turn(agent: LocalPeer) -> bool:
+    """Return whether a chat may still need the steps of an agent's latest turn (LIVE-3)."""
+    turn = agent.home[TurnStore].get_last_turn()
+    now_ms = agent.clock.wall_ms()
+    return turn is not None and now_ms - (turn.ended_at or now_ms) < _STEPS_RETENTION_MS
 
 
 def _truncate_offer(offer: _Offer, count: int) -> _Offer:

@@ -51,6 +51,7 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
                         turn = RunningTurn(peer, host, turn_id, ticker_module)
                         begin_tracking(peer, turn_id, turn.config.directory)
                         result = _run_turn(turn)
+                        turn.publish_steps(is_last=True)
                         finish_tracking(peer)
                         _end_turn(peer, turn_id, result)
                     break

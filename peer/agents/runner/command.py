@@ -38,12 +38,14 @@ def run_command(turn: RunningTurn) -> TurnResult:
     def add_output(line: str) -> None:
         nonlocal output_chars
         turn.write_log(line)
+        turn.steps.add("output", line)
         if output_chars < MAX_OUTPUT_CHARS:
             output.append(line)
             output_chars += len(line) + 1
 
     def add_error(line: str) -> None:
         turn.write_log(line)
+        turn.steps.add("output", line)
         last_error.extend(filter(None, [line.strip()]))
 
     process = TaskProcess(

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from peer.agents.connections.states import format_call
 from peer.agents.definition.config import load_agent_config
 from peer.agents.runner import launcher
 from peer.agents.runner.identity import build_turn_variables
@@ -28,6 +29,8 @@ from soma_protocol.errors import SomaError
 if TYPE_CHECKING:
     from peer.agents.connections.gateway import Gateway
     from peer.agents.definition.paths import ReadFolders
+    from peer.agents.live.steering import Steering
+    from peer.agents.live.steps import StepReporter
 
 POLL_INTERVAL_S = 0.5
 MAX_LOG_BYTES = 2_000_000
@@ -86,6 +89,28 @@ class RunningTurn:
         from peer.agents.definition.paths import select_read_folders
 
         return select_read_folders(self.host, self.peer.name, self.config)
+
+    @cached_property
+    def steps(self) -> StepReporter:
+        """The steps for the owner's chats. Their code is loaded after the runner has started."""
+        from peer.agents.live.steps import StepReporter
+
+        return StepReporter(self.peer, self.host, self.folder)
+
+    @cached_property
+    def steering(self) -> Steering:
+        """The chat messages that join the turn of an engine."""
+        from peer.agents.live.steering import Steering
+
+        return Steering(self.peer, self.folder, self.inputs)
+
+    def publish_steps(self, *, is_last: bool = False) -> None:
+        """Report the new steps to any open chat. `is_last` says that the runner has ended."""
+        while self.gateway and self.gateway.unreported_calls:
+            call = self.gateway.unreported_calls.popleft()
+            if call.method and not self.config.engines:  # An engine's call is a use of a tool.
+                self.steps.add("call", format_call(call))
+        self.steps.publish(is_last=is_last)
 
     def read_briefing(self) -> str:
         """Return the text of the briefing."""
@@ -174,6 +199,7 @@ class RunningTurn:
         for line in process.read_lines(POLL_INTERVAL_S):
             if line is not None:
                 on_line(line)
+            self.publish_steps()
             if (interruption := self.check_interrupt()) is not None:
                 return interruption
         return None

@@ -11,7 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.agents.final_text import find_reader, remove_own_ids, send_final_text, send_notice
+from peer.agents.final_text import (
+    find_reader,
+    remove_own_ids,
+    send_final_text,
+    send_notice,
+    settle_other_questions,
+)
 from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.routines.reminders import set_follow_up
 from peer.agents.turns import causes, outcomes
@@ -90,8 +96,9 @@ def _select_requests(peer: LocalPeer) -> list[Cause]:
         return [
             cause
             for cause in due
-            if (cause.journal_id, cause.is_served) == (first.journal_id, first.is_served)
-            if not cause.is_isolated
+            if cause.journal_id == first.journal_id and not cause.is_isolated
+            # A message that has steered a continuation is new, but is repeated with it.
+            if cause.is_served == first.is_served or cause.turn_id == first.turn_id
         ]
     batch = [first]
     if _is_batched(peer, first):
@@ -205,6 +212,8 @@ def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) 
                 depth=turn.depth, is_served=True, is_isolated=False, failures=0, due_at=0
             )
             apply_event(peer, served, "wait" if is_waiting else "succeed")
+        if reader is not None and not is_waiting:
+            settle_other_questions(peer, reader, requests)
         for outcome in seen:
             apply_event(peer, outcome, "succeed")
         messages = [causes.find_cause_message(peer, cause) for cause in (*requests, *seen)]
@@ -231,10 +240,15 @@ def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> N
             result = TurnResult(error=CANCELLED, is_stopped=True)
             _drop_outcomes(peer, turn.journal_id)
         if not (result.is_stopped or result.is_unavailable):
-            for cause in _list_requests(peer, turn):
+            requests = _list_requests(peer, turn)
+            steered_ids = peer.home[JournalStore].list_steered(turn.journal_id)
+            is_steered = any(cause.subject in steered_ids for cause in requests)
+            for cause in requests:
                 # The requests of a continuation stay together, because they share its outcomes.
+                # Nor may a request be repeated without its correction.
+                is_isolated = not (cause.is_served or is_steered)
                 failed = cause._replace(
-                    failures=cause.failures + 1, is_isolated=not cause.is_served, due_at=due_at
+                    failures=cause.failures + 1, is_isolated=is_isolated, due_at=due_at
                 )
                 apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
         _record_end(peer, turn, result)

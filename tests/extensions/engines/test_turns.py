@@ -15,6 +15,8 @@ import pytest
 from peer.agents.runner import launcher, lifecycle
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnRecord
+from peer.agents.watch import AgentWatch
+from peer.bus.mail.send import send_items
 from peer.extensions.engines.interface.driver import encode_event
 from peer.extensions.engines.interface.engine import STUCK_NOTE, EngineEvent
 from peer.extensions.engines.interface.transcript import TranscriptEntry
@@ -28,6 +30,7 @@ from peer.extensions.engines.turns.workspace import Workspace
 from peer.home.config.settings import build_settings
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
+from soma_protocol.messages import Question
 from tests.agents.conftest import make_team
 from tests.support import homes
 from tests.support.turns import OWNER, Team
@@ -38,6 +41,8 @@ ANSWER = EngineEvent(ended=True, answer="42", tokens=10, micro_usd=300)
 OUTAGE = EngineEvent(ended=True, error="no route", error_kind="outage")
 FAILURE = EngineEvent(ended=True, error="the model refused")
 SILENCE = EngineEvent(text="It prints nothing for six minutes.")
+CHAT = EngineEvent(text="No, order 1043.")  # The owner writes this at that point.
+ECHO = EngineEvent(text="It reads its latest input.")
 REFUND = EngineEvent(calls=1, transcript=(TranscriptEntry("call", "refund 1042", "1", "shell"),))
 
 
@@ -71,7 +76,14 @@ class Rig:
 
     def _print_events(self, idle_s: float) -> Iterator[str | None]:
         for event in self.events[self.started[-1]]:
-            if event is SILENCE:
+            if event is CHAT:
+                chat = Question(text=CHAT.text, is_chat=True)
+                send_items(self.team[OWNER], ["clerk"], [chat])
+                self.team.network.tick("clerk")
+                yield None
+            elif event is ECHO:
+                yield encode_event(EngineEvent(session="a", echo=self.inputs[-1][-1]))
+            elif event is SILENCE:
                 self.team.clock.advance(6 * 60_000)
                 yield None
             elif self.jobs[-1]["resumed"] or not event.lost_session:
@@ -381,3 +393,58 @@ def test_deep_tree_that_an_engine_leaves_does_not_stop_the_restoration(tmp_path:
     finally:
         sys.setrecursionlimit(limit)
     assert not (directory / "HEARTBEAT.md").exists()
+
+
+@pytest.mark.parametrize(
+    ("events", "answer", "is_left_over"),
+    [
+        ([CHAT, ECHO, ANSWER], "42", False),
+        ([CHAT, ANSWER], "42", True),
+        ([ANSWER, CHAT], "42", True),
+        ([CHAT, ANSWER, ECHO, EngineEvent(ended=True, answer="43")], "42\n\n43", False),
+        ([CHAT, ANSWER, ECHO, EngineEvent(ended=True, answer="NO_REPLY")], "42", False),
+    ],
+)
+def test_chat_message_is_handled_once_whenever_the_engine_ends(
+    rig: Rig, events: list[EngineEvent], answer: str, is_left_over: bool
+) -> None:
+    """CAUSE-30, CAUSE-31."""
+    rig.events["first"] = events
+    assert rig.ask().summary == answer
+    assert lifecycle.may_begin_turn(rig.team["clerk"]) == is_left_over
+
+
+@pytest.mark.parametrize("events", [[CHAT, FAILURE], [CHAT, ECHO, FAILURE], [CHAT, ANSWER, ECHO]])
+def test_repeat_has_the_chat_message_in_its_first_prompt(
+    rig: Rig, events: list[EngineEvent]
+) -> None:
+    """CAUSE-31."""
+    rig.events["first"] = events
+    assert rig.ask().outcome == "failed"
+    rig.events["first"] = [ANSWER]
+    assert rig.take_turn().outcome == "done"
+    [prompt] = rig.inputs[-1]
+    assert (prompt.count("> How many?"), prompt.count(f"> {CHAT.text}")) == (1, 1)
+    assert not lifecycle.may_begin_turn(rig.team["clerk"])
+
+
+def test_fallback_engine_gets_the_chat_message_that_the_first_has_read(rig: Rig) -> None:
+    rig.events["first"] = [CHAT, ECHO, OUTAGE]
+    assert rig.ask().outcome == "done"
+    assert "".join(rig.inputs[1]).count(CHAT.text) == 1
+
+
+def test_steps_have_interim_text_and_each_tool_call_once_but_not_the_answer(rig: Rig) -> None:
+    rig.events["first"] = [
+        EngineEvent(text="Wait."),
+        REFUND,
+        REFUND,
+        EngineEvent(text="42"),
+        ANSWER,
+    ]
+    rig.team.api().send("clerk", "How many?", kind="question")
+    rig.team.clock.advance(30_000)
+    with AgentWatch(rig.team[OWNER], "clerk") as watch:
+        rig.team.clock.wall -= 30_000  # The lease must outlast the scripted turn.
+        rig.take_turn()
+        assert watch.poll().steps == ((1, "text", "Wait."), (1, "tool", "shell refund 1042"))

@@ -33,6 +33,8 @@ from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 EVENT_ACTIONS = (*commands.ACTIONS, *live_output.ACTIONS, *WORKER_ACTIONS)
 TASK_QUERIES = ("task list", "task show", "task log", "status show", "status report", "member list")
 UNPLANTED_TYPES = {
+    "watch": "It has only ids, and is read only from the user's own machines.",
+    "steps": "It is read only from the user's own agents, and reaches no model.",
     "copy": "It has no text, and is read only from the user's own machines and agents.",
     "head": "It travels in heartbeats, and has no text.",
     "leases": "It has only keys, times and join requests.",

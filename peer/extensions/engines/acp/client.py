@@ -110,6 +110,8 @@ class AgentClient:
     def _take_notes(self, *additions: str) -> str:
         text = "\n\n".join([*self._notes, *additions])
         self._notes.clear()
+        if not self._job.is_task:
+            print_event(EngineEvent(echo=text))
         # Agents take a prompt that starts like this for one of their own commands.
         return f"Instructions:\n{text}" if text.lstrip().startswith(("/", "$", "!")) else text
 
@@ -125,6 +127,8 @@ class AgentClient:
                 unknown = f"the agent stopped for the unknown reason {stop_reason[:40]!r}"
                 return _build_error(failures.STOP_REASONS.get(stop_reason, unknown))
             if self._has_notes():
+                if stop_reason == "end_turn" and not self._job.is_task:  # The note came too late.
+                    print_event(EngineEvent(answer=self._reporter.answer))
                 text = self._take_notes(*([_STEERED] if was_cancelled else []))
             elif self._reporter.answer and stop_reason == "end_turn":
                 return EngineEvent(ended=True, answer=self._reporter.answer)

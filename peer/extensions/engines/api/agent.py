@@ -87,8 +87,7 @@ class ApiAgent:
             if not self._setup.client.is_task:
                 self._abandon_pending_calls()
             self._run_pending_calls()  # A crash may have interrupted them.
-            self._log.add_prompt(prompt)
-            self._has_submitted = False
+            self._add_prompt(prompt)
             self._setup.emit(self._build_event(session=self._setup.session))
             return self._build_event(ended=True, answer=self._converse())
         except ModelError as error:
@@ -97,6 +96,12 @@ class ApiAgent:
             )
         except ToolStartError as error:
             return self._build_event(ended=True, error=str(error))
+
+    def _add_prompt(self, text: str) -> None:
+        self._log.add_prompt(text)
+        self._has_submitted = False
+        if not self._setup.client.is_task:
+            self._setup.emit(EngineEvent(echo=text))
 
     def _converse(self) -> str:
         for _ in range(MAX_ROUNDS):
@@ -109,9 +114,10 @@ class ApiAgent:
             notes = self._setup.take_notes()
             if not (reply.calls or self._setup.client.is_task):  # The model was only slow.
                 notes = [note for note in notes if note != STUCK_NOTE]
+                if notes:  # A note that comes this late must not displace the answer.
+                    self._setup.emit(EngineEvent(answer=reply.text))
             for note in notes:
-                self._log.add_prompt(note)
-                self._has_submitted = False
+                self._add_prompt(note)
             # Without tool support, the server may force every reply to be another call.
             client = self._setup.client
             is_closed = self._has_submitted and client.is_task and not client.dialect.has_tools

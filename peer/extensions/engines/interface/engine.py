@@ -171,6 +171,7 @@ class EngineEvent:
             for the reply; see `HookedEngine`.
         needs_sandbox: Whether the program waits for its sandbox; see `DeferringEngine`.
         reply: Text that the worker must write to the program's stdin.
+        echo: In an agent's turn, a text from stdin that the program now gives to its model.
     """
 
     text: str = ""
@@ -197,6 +198,7 @@ class EngineEvent:
     hook_input: str = ""
     needs_sandbox: bool = False
     reply: str = ""
+    echo: str = ""
 
 
 class Engine(ABC):

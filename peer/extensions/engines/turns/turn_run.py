@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 from peer.agents.briefing.prompt import format_journal
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.store import TurnResult, TurnStore
@@ -24,6 +24,7 @@ from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.extensions.engines.turns import conversations
+from peer.extensions.engines.turns.engine_steps import EngineSteps
 from peer.extensions.engines.turns.tool_journal import ToolJournal
 from peer.home.caller import TURN_VARIABLE
 from peer.home.processes.child_process import TaskProcess, locate_group_records
@@ -113,6 +114,9 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._saved_session_id = ""
         self._spent_at_ms = 0
         self._is_free = self._has_acted = False
+        self._steps = EngineSteps(turn, self.engine)
+        self._answers: list[str] = []
+        self._is_steered = self._owes_answer = False
 
     def run(self) -> EngineEvent | TurnResult:
         """Return the engine's final event with its answer, or a result if it had to be stopped.
@@ -132,8 +136,27 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             if not isinstance(self.engine, DeferringEngine):
                 self._prepare_sandbox()
             self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
+            self._begin_steering()
             text = self._format_prompt()
             return self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
+
+    def _begin_steering(self) -> None:
+        self._turn.steering.begin_process()
+        if not self.engine.accepts_live_input:
+            self._turn.steering.close()
+
+    def take_notes(self, *, is_live: bool) -> str:
+        """Return the owner's new chat messages."""
+        return self._turn.steering.offer()
+
+    def _follow_steering(self, event: EngineEvent) -> None:
+        if self._turn.steering.confirm(event.echo):
+            self._is_steered = self._owes_answer = True
+        if event.answer and self.engine.accepts_live_input:
+            self._answers.append(event.answer)
+        if event.ended:
+            self._owes_answer = False
+            self._turn.steering.close()
 
     def _prepare_sandbox(self) -> None:
         if self._sandbox is None:
@@ -152,14 +175,15 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         sections = [] if self.engine.has_system_prompt() else [self._prompt.instructions]
         sections.append(self._prompt.request)
         entries = peer.home[JournalStore].list_entries(self._stored.journal_id)
-        if any(entry.turn_id == self._stored.id for entry in entries):
+        if any(entry.turn_id == self._stored.id and entry.kind != STEERING for entry in entries):
             sections.append(format_journal(peer, self._stored))
-        return "\n\n".join(sections)
+        return "\n\n".join([*sections, *self._turn.steering.accepted])
 
     def restate_request(self, *, is_restart: bool) -> str:
         """Return the notes, the briefing and everything that the turn has done so far."""
         if is_restart:
             self._write_log("--- the earlier conversation is gone; starting a new one")
+            self._begin_steering()
         return self._format_prompt()
 
     def build_request(self, prompt: str) -> EngineRequest:
@@ -225,6 +249,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
 
     def check_limits(self, idle_error: str) -> None:
         """Interrupt the engine for the budget, a timeout, a pause, a halt or its silence."""
+        self._turn.publish_steps()
         self._interruption = self._check_budget() or self._turn.check_interrupt()
         if idle_error and self._interruption is None:
             self._interruption = TurnResult(error=idle_error)
@@ -249,10 +274,16 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self.save_usage()
         if event.error and not self._is_free and self.micro_usd >= self._budget_micro_usd:
             return BUDGET_SPENT
+        if self._owes_answer and not event.error:
+            return replace(event, error="it ended without answering its owner's latest message")
+        if self._is_steered:
+            event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         return replace(event, answer=event.question or event.answer)
 
     def handle_event(self, event: EngineEvent) -> None:
-        """Record an event in the journal, the log and the turn's usage."""
+        """Record an event in the journal, the log, the steps and the turn's usage."""
+        self._follow_steering(event)
+        self._steps.add_event(event)
         for entry in event.transcript:
             # A program reports a call that it has aborted as failed, whatever effect it has had.
             if not (self._interruption and entry.kind == "error"):

@@ -140,6 +140,7 @@ class ClaudeEngine(Engine):
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
             options.append("--disable-slash-commands")
+        options += [] if turn.is_task else ["--replay-user-messages"]
         options += _prepare_instructions(turn)
         if turn.budget_micro_usd:
             options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
@@ -264,7 +265,7 @@ class ClaudeEngine(Engine):
                     self._failed_request = event if event.get("error") else {}
                 return _parse_assistant_event(event)
             case "user":
-                return _parse_tool_results(event)
+                return _parse_user_event(event)
             case "result":
                 return self._classify_result(_parse_result_event(event), event)
         return EngineEvent()
@@ -427,7 +428,9 @@ def _parse_assistant_event(event: Json) -> EngineEvent:
     return EngineEvent(text="\n".join(lines), transcript=tuple(entries), calls=calls)
 
 
-def _parse_tool_results(event: Json) -> EngineEvent:
+def _parse_user_event(event: Json) -> EngineEvent:
+    if event.get("isReplay"):
+        return EngineEvent(echo=format_tool_output(read_object(event, "message").get("content")))
     entries = tuple(
         TranscriptEntry(
             "error" if block.get("is_error") else "result",
