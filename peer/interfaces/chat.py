@@ -20,9 +20,7 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import ActionItem
     from peer.trust.approvals.store import Approval
 
-PLAIN_TEXT = ""  # The key of the `ChatCommand` that takes a message without a command.
 _MAX_LINE_CHARS = 500
-_MAX_QUOTE_ROW_CHARS = 1_000
 _MAX_QUOTE_CHARS = 6_000
 
 
@@ -48,33 +46,45 @@ class Notification(NamedTuple):
         text: The plain text, which may quote agents and other peers. A message is quoted in full.
         item: The action item that it reports, if any.
         reply: The command and the short ID that a reply in a chat stands for, if any.
-        is_shared: Whether it also goes to the targets of the user's other machines.
         is_chat_only: Whether it goes to no target but the chat in this machine's settings.
-        senders: The addresses of other machines that send it instead, if all serve the target.
+        senders: The addresses of the other machines whose news it is. It then goes only to the
+            targets in this machine's settings that they do not all serve.
         agent: The name of the user's agent that wrote the message or asks for the approval.
         message_id: The full ID of the message that it reports, if any.
         files: That message's attachments, which `text` does not mention.
         approval: The request that it reports, if the user can decide it. `text` has all of it.
+        recipient: The name of the machine to which the message is addressed, if there is one.
+        is_question: Whether the message is a question.
+        at_ms: The Unix time of an event, or 0 for a condition. A target that was added later does
+            not get the event, unless it has an `item`.
+        is_urgent: Whether it is sent during quiet hours.
+        is_seen: Whether the user has read it elsewhere, so that it counts as sent.
+        held_until_ms: If it must not be sent yet, the Unix time at which to look again.
     """
 
     key: str
     text: str
     item: ActionItem | None = None
     reply: str = ""
-    is_shared: bool = False
     is_chat_only: bool = False
     senders: frozenset[str] = frozenset()
     agent: str = ""
     message_id: str = ""
     files: tuple[NotificationFile, ...] = ()
     approval: Approval | None = None
+    recipient: str = ""
+    is_question: bool = False
+    at_ms: int = 0
+    is_urgent: bool = False
+    is_seen: bool = False
+    held_until_ms: int = 0
 
 
 class ChatCommand(NamedTuple):
     """A command of a chat that is not derived from an operation.
 
     Attributes:
-        arguments: The name of each of its arguments, which are single words.
+        arguments: The name of each of its arguments.
         summary: Its sentence in the help.
         run: Takes the peer, the text after the command and the message's ID, and returns the
             reply. It may get a message again after a crash, and may raise `SomaError`.
@@ -118,8 +128,12 @@ class ChatHooks:
         """Return the directories whose secrets must be masked in all texts for the user."""
         return ()
 
+    def describe_work(self, peer: LocalPeer) -> str:
+        """Return a sentence on the unfinished work that goes on when all agents stop, or ""."""
+        return ""
+
     def list_commands(self) -> Mapping[str, ChatCommand]:
-        """Return further commands by their first word, such as `/show`, or by `PLAIN_TEXT`."""
+        """Return further commands by their first word, such as `/show`."""
         return {}
 
 
@@ -169,11 +183,7 @@ def build_item_notification(item: ActionItem) -> Notification:
     return Notification(key, f"! {text}\n→ {one_line(item.remedy, _MAX_LINE_CHARS)}", item, reply)
 
 
-def quote_text(text: str) -> str:
-    """Put each line of untrusted text on a new line after `|`, and truncate very long text."""
-    rows = [
-        line[offset : offset + _MAX_QUOTE_ROW_CHARS]
-        for line in text.splitlines()
-        for offset in range(0, len(line) or 1, _MAX_QUOTE_ROW_CHARS)
-    ]
-    return truncate("".join(f"\n| {row}" for row in rows), _MAX_QUOTE_CHARS)
+def quote_text(text: str, max_chars: int | None = _MAX_QUOTE_CHARS) -> str:
+    """Put each line of untrusted text on a new line after `|`, up to a length if one is given."""
+    quoted = "".join(f"\n| {row}" for row in text.splitlines())
+    return quoted if max_chars is None else truncate(quoted, max_chars)

@@ -30,7 +30,7 @@ from peer.home.agent_facts import list_agent_folders
 from peer.home.ingest import ingest_knowledge
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import Home, state_keys
+from peer.home.storage import Home, state_keys, statistics
 from peer.home.storage.mail.blobs import BLOB_FOLDER, FolderBlobStore
 from peer.home.storage.mail.lasting import LASTING_KINDS
 from peer.home.storage.mail.resending import ResendStore
@@ -148,6 +148,7 @@ def _restore_mail(agent: LocalPeer) -> None:
     """Queue the unacknowledged messages and the lasting items for the new key to sign."""
     home = agent.home
     home.sent.requeue_ended_epochs(home.state.earlier_epochs)
+    home.state.put(state_keys.LAST_INHERITED_ROW_ID, statistics.get_last_item_row_id(home.db))
     # Deadlines are in the old home's age, and a copy has no page's content.
     home.db.write("UPDATE item SET due_ms = NULL WHERE due_ms IS NOT NULL")
     for (audience,) in home.db.read("SELECT DISTINCT audience FROM outgoing_page"):

@@ -15,6 +15,7 @@ from peer.bus.mail.sender import load_readable_head
 from peer.home.caller import get_agent_name
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.validation import check_utf8, validate_text
 from peer.trust.approvals.store import ApprovalStore
@@ -306,6 +307,9 @@ def wait_for_stage(
                 f"message {short_id} was not {stage_text} by {recipient} within {timeout_s:g} s; "
                 f"delivery continues, and `peer message trace {short_id}` shows its progress"
             )
+        if stage == "answer":  # An answer that is about to be read needs no notification.
+            with peer.home.transaction(durable=False):
+                peer.home.state.put(state_keys.ANSWER_AWAITED_AT, peer.clock.wall_ms())
         sleep(min(POLL_INTERVAL_S, remaining_s))
         for recipient in {peer.short_name(message.audience) for message in pending}:
             # A receipt from another cluster arrives as a message.

@@ -5,6 +5,12 @@ Modules:
     __main__            That process. It stays while the service runs, and otherwise scans once.
     scan                The cheap test of whether a scan is due.
     sync                The scan, and the test notification.
+    news                The list of notifications, and the machine that sends each.
+    mail                Those about messages.
+    silence             Those about dead machines.
+    quiet_hours         The times at which most of them wait.
+    ping                The request to an outside monitor after a tick.
+    progress            The record of what each target has received.
     delivery            Sending each notification once per channel, with retries.
     targets             The services and webhooks in the setting `notify.urls`.
     telegram            The Telegram bot, which also receives commands.
@@ -19,6 +25,7 @@ through action items, operations and `peer.interfaces.chat`.
 from peer.home.manifest import Manifest
 
 MODULE = "peer.extensions.chat"  # The entry point of the chat's process.
+PING_MODULE = f"{MODULE}.ping"
 
 
 class Extension(Manifest):
@@ -26,6 +33,7 @@ class Extension(Manifest):
 
     settings = {
         "notify": "settings:NOTIFY",
+        "ping": "settings:PING",
         "telegram": "settings:TELEGRAM",
         "discord": "settings:DISCORD",
     }

@@ -2,11 +2,11 @@
 
     python -m peer.extensions.chat FOLDER '{"share": ..., "stays": ...}'
 
-Without `stays`, it reads the chat, sends the due notifications and exits. With it, one thread does
-each of these until the service stops or restarts, or the installation, the peer's files or the
-recorded connection variables change. The daemon then starts a new process.
+Without `stays`, it reads the chat, sends the due notifications and exits. With it, one thread sends
+and one reads each bot, until the service stops or restarts, or the installation, the peer's files,
+the bots or the recorded connection variables change. The daemon then starts a new process.
 
-Both threads store their progress after each message, so the process may be killed at any time.
+All threads store their progress after each message, so the process may be killed at any time.
 """
 
 from __future__ import annotations
@@ -20,11 +20,10 @@ from functools import partial
 from threading import Event, Lock, Thread
 
 from peer.bus.health.crash_log import log_crash
-from peer.extensions.chat import telegram
-from peer.extensions.chat.notifier_exchange import read_bot
+from peer.extensions.chat.bots.accounts import list_accounts
+from peer.extensions.chat.reading import keep_reading
 from peer.extensions.chat.scan import READ_LOCK, RESIDENT_LOCK, has_targets, is_scan_due
-from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.chat.sync import find_bot_to_read, sync_notifications
+from peer.extensions.chat.sync import sync_notifications, sync_until_idle
 from peer.extensions.chat.targets import TIMEOUT_S
 from peer.home.clock import sleep_ms
 from peer.home.environment import load_connection
@@ -34,11 +33,8 @@ from peer.home.storage.paths import get_home_root, read_identity
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.scheduling.service import read_service_status
 
-MIN_BACKOFF_MS = 2_000
-MAX_BACKOFF_MS = 60_000
 _POLL_INTERVAL_MS = 500
 _MAX_SCAN_PAUSE_MS = 5_000
-_ELECTION_INTERVAL_MS = 10_000
 _STOP_TIMEOUT_S = 4 * TIMEOUT_S  # A round may need several requests.
 
 # A loop does one round of work for each `next`, and yields the wait before the following round.
@@ -52,7 +48,7 @@ def main(folder: str, options_json: str) -> int:
         service_pid = read_service_status(folder).pid
         if options["stays"] and service_pid and has_targets(peer):
             return _serve(peer, folder, service_pid)
-        sync_notifications(peer)
+        sync_until_idle(peer)
         return 0
 
 
@@ -71,14 +67,15 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
     """Run the loops until one fails or this process is outdated, and return the exit code."""
     home = get_home_root(folder)
     connection = load_connection(home)
-    lacks_token = _lacks_token(peer)
+    accounts = list_accounts(peer.settings)
+    lacks_token = bool(accounts) and not any(account.token for account in accounts)
 
     def is_current() -> bool:
         return (
             not (is_installation_replaced() or peer.is_outdated())
             and read_service_status(folder).pid == service_pid
             and load_connection(home) == connection
-            and _lacks_token(peer) == lacks_token
+            and list_accounts(peer.settings) == accounts
         )
 
     # Without the token, the chat is left to the commands whose environment has it.
@@ -86,8 +83,9 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
     with hold_lock(folder, RESIDENT_LOCK) as is_resident, read_lock as may_read:
         if not (is_resident and may_read):
             return 0
-        is_reader = bool(peer.settings[TELEGRAM].chat) and not lacks_token
-        loops = [keep_sending, keep_reading] if is_reader else [keep_sending]
+        loops: list[Loop] = [keep_sending]
+        if not lacks_token:
+            loops += [partial(keep_reading, service=account.service) for account in accounts]
         stopping = Event()
         threads = [_LoopThread(loop, folder, peer.identity.share, stopping) for loop in loops]
         for thread in threads:
@@ -99,11 +97,6 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
         for thread in threads:  # A round that is cut off could send its last text again.
             thread.working.acquire(timeout=_STOP_TIMEOUT_S)
     return int(has_failed)
-
-
-def _lacks_token(peer: LocalPeer) -> bool:
-    bot = read_bot(peer.settings)
-    return bot is not None and not bot.token
 
 
 class _LoopThread(Thread):
@@ -136,21 +129,6 @@ def keep_sending(peer: LocalPeer) -> Iterator[Callable[[], None]]:
             sync_notifications(peer)  # It leaves the chat to the holder of `READ_LOCK`.
         duration_ms = min(peer.clock.monotonic_ms() - started_ms, _MAX_SCAN_PAUSE_MS)
         yield partial(sleep_ms, max(duration_ms, _POLL_INTERVAL_MS))
-
-
-def keep_reading(peer: LocalPeer) -> Iterator[Callable[[], None]]:
-    """Handle each message as it arrives, with backoff after failures. Requires `READ_LOCK`."""
-    backoff_ms = 0
-    while True:
-        bot = find_bot_to_read(peer)
-        if bot is None:
-            yield partial(sleep_ms, _ELECTION_INTERVAL_MS)
-        elif telegram.process_chat(peer, bot):
-            backoff_ms = 0
-            yield partial(telegram.wait_for_update, peer, bot)
-        else:
-            backoff_ms = min(2 * backoff_ms or MIN_BACKOFF_MS, MAX_BACKOFF_MS)
-            yield partial(sleep_ms, backoff_ms)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,12 @@
-"""Send each notification once per channel, and retry a failing channel with backoff.
+"""Send each notification once per channel, in order, and retry a failing channel with backoff.
 
 There is no queue. Each scan lists the notifications that apply, and a channel records the keys
-that it has received. A problem that is resolved before the channel recovers is therefore not sent.
-A notification is sent twice only if the process is killed, or the service times out, after the
-service accepted it.
+that it has received. A problem that is resolved before the channel recovers is therefore not sent,
+but a message always is. Progress is stored after each request, so one is repeated only if the
+process is killed, or the service times out, after the service accepted it.
+
+If a service refuses a notification, a short notice is sent in its place. If it refuses that too,
+the fault is the channel's, and everything waits.
 """
 
 from __future__ import annotations
@@ -12,21 +15,22 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from peer.extensions.chat.bots.base import SendError
-from peer.extensions.chat.state_keys import (
-    NOTIFICATION_BACKOFF,
-    NOTIFICATION_DUE_AT,
-    NOTIFICATIONS_SENT,
-)
+from peer.extensions.chat.state_keys import NOTIFICATION_DUE_AT
+from peer.extensions.chat.target_state import Backoff, Progress, load_progress, save_progress
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
-from peer.home.text import format_count, format_minute, format_timestamp
+from peer.home.text import format_count
 from peer.interfaces.chat import ChatHooks, Notification
-from soma_protocol import HOUR_MS, canonical
+from soma_protocol import DAY_MS, HOUR_MS
 
-FIRST_RETRY_DELAY_MS = 60_000
-MAX_RETRY_DELAY_MS = HOUR_MS
+FIRST_RETRY_DELAY_MS = 2_000
+MAX_RETRY_DELAY_MS = 30_000
+_LATE_RETRY_DELAY_MS = 120_000  # After an hour of failures.
+_MAX_BLOCKING_MS = 15 * 60_000  # After this, one notification may be the cause of the failures.
 _MAX_NOTIFICATIONS_PER_SCAN = 20
+
+Request = Callable[[], None]
 
 
 class Channel(NamedTuple):
@@ -35,21 +39,24 @@ class Channel(NamedTuple):
     Attributes:
         name: The name to show to the user. It is not secret.
         state_key: The target's fingerprint, under which the home stores the channel's progress.
-        send: Sends one notification, or raises `SendError`.
+        prepare: Returns the requests that send a notification, always the same ones. It and they
+            may raise `SendError`.
         remedy: The advice to show if sending fails.
+        is_own: Whether the target is in this machine's settings.
+        is_chat: Whether it is a bot.
     """
 
     name: str
     state_key: str
-    send: Callable[[Notification], None]
+    prepare: Callable[[Notification], Sequence[Request]]
     remedy: str
+    is_own: bool
+    is_chat: bool = False
 
-
-class _Backoff(NamedTuple):
-    delay_ms: int = 0
-    retry_at_ms: int = 0
-    error: str = ""
-    failed_key: str = ""
+    def send_text(self, text: str) -> None:
+        """Send a text that has no secrets, or raise `SendError`."""
+        for request in self.prepare(Notification("", text)):
+            request()
 
 
 def open_detector(peer: LocalPeer) -> SecretDetector:
@@ -58,28 +65,14 @@ def open_detector(peer: LocalPeer) -> SecretDetector:
     return SecretDetector(peer, directories)
 
 
-def list_sent_keys(peer: LocalPeer, channel: Channel) -> list[str]:
-    """Return the keys of the current notifications that this machine has sent to a channel."""
-    stored = peer.home.state.get(NOTIFICATIONS_SENT[channel.state_key])
-    return list(canonical.decode(stored or b"[]"))
-
-
-def is_failing(peer: LocalPeer, target: str) -> bool:
-    """Return whether a notification to the target with a fingerprint waits for a retry."""
-    return bool(_load_backoff(peer, target).error)
-
-
 def end_backoff(peer: LocalPeer, target: str) -> None:
     """Make a scan due that retries the target with a fingerprint, which has just worked."""
-    backoff = _load_backoff(peer, target)
-    if backoff.retry_at_ms:
-        ended = canonical.encode(list(backoff._replace(retry_at_ms=0)))
-        with peer.home.transaction(durable=False):
-            peer.home.state.put_all({NOTIFICATION_BACKOFF[target]: ended, NOTIFICATION_DUE_AT: 0})
-
-
-def _load_backoff(peer: LocalPeer, target: str) -> _Backoff:
-    return _Backoff(*canonical.decode(peer.home.state.get(NOTIFICATION_BACKOFF[target]) or b"[]"))
+    with peer.home.transaction(durable=False):
+        progress = load_progress(peer, target)
+        if progress.backoff.retry_at_ms:
+            progress.backoff = progress.backoff._replace(retry_at_ms=0)
+            save_progress(peer, target, progress)
+            peer.home.state.put(NOTIFICATION_DUE_AT, 0)
 
 
 def deliver_notifications(
@@ -90,64 +83,122 @@ def deliver_notifications(
     Args:
         peer: The local peer.
         channel: The recipient.
-        notifications: All notifications that currently apply to the channel.
+        notifications: All notifications that currently apply to the channel, oldest first.
         retry_now: Whether to ignore the backoff after an earlier failure.
 
     Returns:
         The Unix time in milliseconds at which to continue, or None if everything was sent.
     """
-    state = peer.home.state
-    sent_key = NOTIFICATIONS_SENT[channel.state_key]
-    backoff_key = NOTIFICATION_BACKOFF[channel.state_key]
-    by_key = {notification.key: notification for notification in notifications}
-    # Forgetting a resolved problem lets it be notified again if it returns.
-    sent = [key for key in list_sent_keys(peer, channel) if key in by_key]
-    unsent = [key for key in by_key if key not in sent]
-    backoff = _load_backoff(peer, channel.state_key)
-    if backoff.failed_key in unsent:  # The service may reject that one text forever.
-        position = unsent.index(backoff.failed_key) + 1
-        unsent = unsent[position:] + unsent[:position]
-    is_waiting = 0 < backoff.retry_at_ms - peer.clock.wall_ms() <= backoff.delay_ms
-
-    if retry_now or not is_waiting or not unsent:
-        detector = open_detector(peer) if unsent else SecretDetector()
-        try:
-            for key in unsent[:_MAX_NOTIFICATIONS_PER_SCAN]:
-                channel.send(by_key[key]._replace(text=detector.mask(by_key[key].text)))
-                sent.append(key)
-                with peer.home.transaction():
-                    state.put(sent_key, canonical.encode(sent))
-            backoff = _Backoff()
-        except SendError as error:
-            delay_ms = min(2 * backoff.delay_ms or FIRST_RETRY_DELAY_MS, MAX_RETRY_DELAY_MS)
-            backoff = _Backoff(delay_ms, peer.clock.wall_ms() + delay_ms, str(error), key)
-
-    unsent_count = len(by_key) - len(sent)
-    with peer.home.transaction(durable=False):
-        state.put_all(
-            {sent_key: canonical.encode(sent), backoff_key: canonical.encode(list(backoff))}
-        )
-        _update_problem(peer, channel, unsent_count, backoff)
-    if not unsent_count:
-        return None
-    return backoff.retry_at_ms or peer.clock.wall_ms() + FIRST_RETRY_DELAY_MS
-
-
-def _update_problem(
-    peer: LocalPeer, channel: Channel, unsent_count: int, backoff: _Backoff
-) -> None:
+    progress = load_progress(peer, channel.state_key)
     now_ms = peer.clock.wall_ms()
-    if not backoff.error:
+    is_handed_over = progress.is_out_of_reach() and not channel.is_own
+    unsent = _select_unsent(progress, notifications, now_ms, keeps_backlog=not is_handed_over)
+    due = [entry for entry in unsent if not entry.held_until_ms]
+    is_waiting = 0 < progress.backoff.retry_at_ms - now_ms <= progress.backoff.delay_ms
+    if due and (retry_now or not is_waiting):
+        mask = open_detector(peer).mask
+        try:
+            for entry in due[:_MAX_NOTIFICATIONS_PER_SCAN]:
+                _send_notification(peer, channel, progress, entry, mask)
+        except SendError as error:
+            progress.backoff = _extend_backoff(progress.backoff, error, peer.clock.wall_ms())
+    due_count = sum(entry.key not in progress.sent for entry in due)
+    if not (due_count or is_waiting or is_handed_over):
+        progress.backoff = Backoff()
+    with peer.home.transaction(durable=False):
+        save_progress(peer, channel.state_key, progress)
+        _update_problem(peer, channel, due_count, progress.backoff.error)
+    times_ms = [entry.held_until_ms for entry in unsent if entry.held_until_ms]
+    if due_count:
+        times_ms.append(progress.backoff.retry_at_ms or peer.clock.wall_ms() + FIRST_RETRY_DELAY_MS)
+    return min(times_ms, default=None)
+
+
+def _select_unsent(
+    progress: Progress, notifications: Sequence[Notification], now_ms: int, *, keeps_backlog: bool
+) -> list[Notification]:
+    """Return the notifications that a channel lacks, and drop what it need not remember."""
+    current = {
+        entry.key: entry
+        for entry in notifications
+        if entry.item or not entry.at_ms or entry.at_ms >= progress.since_ms
+    }
+    # Forgetting a resolved problem lets it be notified again if it returns.
+    progress.sent = {key: at for key, at in progress.sent.items() if at >= progress.since_ms} | {
+        key: entry.at_ms for key, entry in current.items() if key in progress.sent or entry.is_seen
+    }
+    progress.parts = {key: count for key, count in progress.parts.items() if key in current}
+    unsent = [entry for key, entry in current.items() if key not in progress.sent]
+    backlog_ms = [entry.at_ms for entry in unsent if entry.at_ms and keeps_backlog]
+    progress.since_ms = max(progress.since_ms, min([now_ms - DAY_MS, *backlog_ms]))
+    return unsent
+
+
+def _send_notification(
+    peer: LocalPeer,
+    channel: Channel,
+    progress: Progress,
+    entry: Notification,
+    mask: Callable[[str], str],
+) -> None:
+    def commit() -> None:
+        progress.backoff, progress.has_worked = Backoff(), True
+        with peer.home.transaction():
+            save_progress(peer, channel.state_key, progress)
+
+    if (text := mask(entry.text)) != entry.text:  # Nobody may approve what is partly hidden.
+        entry = entry._replace(text=text, approval=None)
+    try:
+        requests = channel.prepare(entry)
+        for index in range(progress.parts.get(entry.key, 0), len(requests)):
+            requests[index]()
+            if index + 1 < len(requests):
+                progress.parts[entry.key] = index + 1
+                commit()
+    except SendError as error:
+        is_stuck = progress.backoff.measure_ms(peer.clock.wall_ms()) >= _MAX_BLOCKING_MS
+        if not (error.is_permanent or (is_stuck and not error.retry_after_ms)):
+            raise
+        channel.send_text(_describe_refusal(peer, entry, is_partial=entry.key in progress.parts))
+    progress.parts.pop(entry.key, None)
+    progress.sent[entry.key] = entry.at_ms
+    commit()
+
+
+def _describe_refusal(peer: LocalPeer, entry: Notification, *, is_partial: bool) -> str:
+    subject = "the rest of a notification" if is_partial else "a notification"
+    source = f" from {entry.agent}" if entry.agent else ""
+    return f"! This service refused {subject}{source}.\n→ {suggest_reading(peer, entry)}"
+
+
+def suggest_reading(peer: LocalPeer, notification: Notification) -> str:
+    """Return the advice on where to find all that a notification reports."""
+    if notification.message_id:
+        place = notification.recipient or peer.name
+        return f"on {place}, run: peer message show {notification.message_id[:8]}"
+    return f"on {peer.name}, run: peer {'approve' if notification.approval else 'status'}"
+
+
+def _extend_backoff(previous: Backoff, error: SendError, now_ms: int) -> Backoff:
+    delay_ms = min(2 * previous.delay_ms or FIRST_RETRY_DELAY_MS, MAX_RETRY_DELAY_MS)
+    if previous.measure_ms(now_ms) > HOUR_MS:
+        delay_ms = _LATE_RETRY_DELAY_MS
+    delay_ms = min(error.retry_after_ms, DAY_MS) or delay_ms
+    return Backoff(previous.failed_at_ms or now_ms, delay_ms, now_ms + delay_ms, str(error))
+
+
+def _update_problem(peer: LocalPeer, channel: Channel, unsent_count: int, error: str) -> None:
+    now_ms = peer.clock.wall_ms()
+    if not (error and unsent_count):
         peer.home.problems.resolve("notification", now_ms, channel.name)
         return
     subject = format_count(unsent_count, "notification was", "notifications were")
-    retry_time = format_minute(format_timestamp(backoff.retry_at_ms))
     # The severity `critical` would make this problem a notification itself.
     peer.home.problems.open_or_update(
         "notification",
         "warn",
-        f"{subject} not sent to {channel.name}: {backoff.error}",
-        f"{channel.remedy}; it is tried again after {retry_time} UTC",
+        f"{subject} not sent to {channel.name}: {error}",
+        f"sending is retried; if it keeps failing, {channel.remedy}",
         now_ms,
         channel.name,
     )

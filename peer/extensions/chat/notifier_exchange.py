@@ -17,27 +17,30 @@ from functools import lru_cache
 from urllib.parse import unquote
 
 from peer.bus.mail.updates import flush_outbox, send_update
-from peer.extensions.chat.delivery import is_failing
-from peer.extensions.chat.settings import NOTIFY, TELEGRAM
+from peer.extensions.chat.bots.accounts import find_account_problem, list_accounts
+from peer.extensions.chat.quiet_hours import read_quiet_hours
+from peer.extensions.chat.settings import DISCORD, NOTIFY, TELEGRAM
+from peer.extensions.chat.silence import list_reported_silences
 from peer.extensions.chat.state_keys import (
+    NOTIFICATION_PROGRESS,
     NOTIFIER_SIGNER,
     NOTIFIER_STAMP,
     NOTIFIER_STATE,
     NOTIFIER_UPDATES,
 )
+from peer.extensions.chat.target_state import delete_progress, load_progress, start_progress
 from peer.extensions.chat.wire import (
     MAX_SERVED_TARGETS,
     MAX_TARGET_CHARS,
     MAX_TARGETS,
+    BotAccount,
     NotifierState,
     TaskNotifier,
-    TelegramBot,
 )
 from peer.home.caller import get_agent_name
-from peer.home.config.settings import Settings, load_settings
+from peer.home.config.settings import load_settings
 from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
-from peer.home.secret_files import read_secret
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.governance.squads import list_own_squads, list_squad_members
@@ -70,23 +73,28 @@ _LOCAL_TARGET = re.compile(
 
 
 @lru_cache(maxsize=64)
-def identify_target(target: str | TelegramBot) -> str:
+def identify_target(target: str | BotAccount) -> str:
     """Return the fingerprint of a URL or a bot. The hash is slow, since a URL may be guessable."""
-    text = target if isinstance(target, str) else f"{target.token.partition(':')[0]} {target.chat}"
+    text = target if isinstance(target, str) else f"{target.bot_id} {target.user}"
     return hashlib.pbkdf2_hmac("sha256", ascii(text).encode(), b"soma target", 50_000, 8).hex()
 
 
-def read_bot(settings: Settings) -> TelegramBot | None:
-    """Return the bot in the settings, if any. Its token is "" if it cannot be read."""
-    telegram = settings[TELEGRAM]
-    if not telegram.chat:
-        return None
-    return TelegramBot(telegram.url, read_secret(telegram.token), telegram.chat)
+def identify_targets(*states: NotifierState) -> set[str]:
+    """Return the fingerprints of the targets that some machines share."""
+    urls = {identify_target(url) for state in states for url in state.urls}
+    return urls | {identify_target(bot) for state in states for bot in state.bots}
 
 
-def is_valid_token(token: str) -> bool:
-    """Return whether a text has the form of a bot's token."""
-    return bool(re.fullmatch(r"[0-9]{1,20}:[\w-]{1,200}", token, re.ASCII))
+def _identify_all_targets(peer: LocalPeer) -> set[str]:
+    return {
+        *map(identify_target, peer.settings[NOTIFY].urls.split()),
+        *map(identify_target, list_accounts(peer.settings)),
+        *identify_targets(*load_states(peer).values()),
+    }
+
+
+def _strip_private(state: NotifierState) -> NotifierState:
+    return replace(state, urls=(), bots=(), quiet_hours=None, silences=())
 
 
 def _is_portable(url: str) -> bool:
@@ -112,7 +120,7 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
         if is_own_machine(peer, address):
             states[address] = replace(state, urls=tuple(filter(_is_portable, state.urls)))
         elif is_unowned(peer, address):
-            states[address] = replace(state, urls=(), bot=None)
+            states[address] = _strip_private(state)
     return states
 
 
@@ -149,9 +157,13 @@ def receive_state(peer: LocalPeer, item: Item, audience: str) -> str | None:
     if signer and is_stolen_key(peer, author, signer):
         return f"message {item.id[:8]} refused: a steward has withdrawn the key that signed it"
     state = peer.home.state
+    previous_targets = _identify_all_targets(peer)
     state.put(NOTIFIER_STATE[author], message.ciphertext)
     state.put(NOTIFIER_SIGNER[author], signer)
     state.put(NOTIFIER_UPDATES, state.get(NOTIFIER_UPDATES) + 1)
+    targets = _identify_all_targets(peer)
+    delete_progress(peer, previous_targets - targets)
+    start_progress(peer, targets, min(item.head.at, peer.clock.wall_ms()))
     return None
 
 
@@ -172,6 +184,7 @@ def publish_state(peer: LocalPeer, *, lacks_standby: bool | None = None) -> list
         state = replace(
             _read_targets(peer, previous),
             epoch=empty.epoch,
+            silences=list_reported_silences(peer),
             lacks_standby=previous.lacks_standby if lacks_standby is None else lacks_standby,
         )
         state = replace(state, targets=_list_served_targets(peer, state))
@@ -204,21 +217,27 @@ def _read_targets(peer: LocalPeer, previous: NotifierState) -> NotifierState:
     except UsageError:
         return previous
     urls = tuple(filter(_is_portable, dict.fromkeys(settings[NOTIFY].urls.split())))[:MAX_TARGETS]
-    bot = read_bot(settings)
+    sources = {"telegram": settings[TELEGRAM].token, "discord": settings[DISCORD].token}
     # A scheduled tick lacks the variables of the user's shell.
-    if bot and previous.bot and not bot.token and settings[TELEGRAM].token.isidentifier():
-        bot = replace(bot, token=previous.bot.token)
-    is_private = bot and re.fullmatch(r"[1-9][0-9]{0,19}", bot.chat)
-    if not (bot and is_private and is_valid_token(bot.token) and _is_portable(bot.url)):
-        bot = None
-    return replace(previous, urls=urls, bot=bot)
+    tokens = {
+        bot.service: bot.token for bot in previous.bots if sources[bot.service].isidentifier()
+    }
+    accounts = [
+        replace(account, token=account.token or tokens.get(account.service, ""))
+        for account in list_accounts(settings)
+    ]
+    bots = tuple(bot for bot in accounts if not find_account_problem(bot) and _is_portable(bot.url))
+    quiet_hours = read_quiet_hours(settings, peer.clock.wall_ms())
+    return replace(previous, urls=urls, bots=bots, quiet_hours=quiet_hours)
 
 
 def _list_served_targets(peer: LocalPeer, own_state: NotifierState) -> tuple[str, ...]:
     states = load_states(peer) | {peer.address: own_state}
-    targets = {identify_target(url) for state in states.values() for url in state.urls}
-    targets |= {identify_target(state.bot) for state in states.values() if state.bot}
-    served = sorted(target for target in targets if not is_failing(peer, target))
+    served = [
+        target
+        for target in sorted(identify_targets(*states.values()))
+        if not load_progress(peer, target).is_out_of_reach()
+    ]
     return tuple(served[:MAX_SERVED_TARGETS])
 
 
@@ -227,7 +246,7 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
     if key is None:
         return False
     if not is_own_machine(peer, address):
-        state = replace(state, urls=(), bot=None)
+        state = _strip_private(state)
     context = (key, peer.signer.key, find_epoch(peer, address))
     stamp = hashlib.sha256(ascii((context, wire.dump(state))).encode()).hexdigest()
     if peer.home.state.get(NOTIFIER_STAMP[address]) == stamp:
@@ -239,5 +258,16 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
 
 
 def share_targets(peer: LocalPeer) -> None:
-    """Tell the user's other machines about changed targets now, since this one may soon sleep."""
+    """Let new targets get the mail from now on, and tell the other machines before this sleeps."""
+    targets = _identify_all_targets(peer)
+    with peer.home.transaction(durable=False):
+        start_progress(peer, targets, peer.clock.wall_ms())
     flush_outbox(peer, publish_state(peer))
+
+
+def forget_removed_targets(peer: LocalPeer) -> None:
+    """Drop the progress of the targets that no machine has, unless a bot cannot be identified."""
+    if all(account.token for account in list_accounts(peer.settings)):
+        with peer.home.transaction(durable=False):
+            known = {*peer.home.state.list_suffixes(NOTIFICATION_PROGRESS)}
+            delete_progress(peer, known - _identify_all_targets(peer))

@@ -38,7 +38,7 @@ class ChatNotifierHooks(NotifierHooks):
         from peer.extensions.chat.notifier_exchange import load_states
 
         states = load_states(peer)
-        sources = {address for address, state in states.items() if state.urls or state.bot}
+        sources = {address for address, state in states.items() if state.urls or state.bots}
         return Notifiers(
             has_targets=bool(sources) or has_own_targets(peer),
             supplied=frozenset(

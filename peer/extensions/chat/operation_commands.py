@@ -13,7 +13,6 @@ from typing import Any
 
 from click import unstyle
 
-from peer.extensions.chat.delivery import open_detector
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Operation, list_operations
 from peer.interfaces.parameters import Parameter
@@ -76,7 +75,7 @@ def run_operation(
     result = operation.run(peer, arguments, "chat")
     lines = [*result.lines, *result.list_problems()]
     result.confirm_shown()
-    return open_detector(peer).mask(unstyle("\n".join(lines)))
+    return unstyle("\n".join(lines))
 
 
 def _list_parameters(operation: ChatOperation) -> list[Parameter]:

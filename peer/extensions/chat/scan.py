@@ -7,30 +7,40 @@ misses, such as an applicant in the shared folder, are found by a periodic scan.
 
 from __future__ import annotations
 
+import os
 import zlib
+from contextlib import closing, suppress
 from typing import NamedTuple
 
-from peer.extensions.chat.settings import NOTIFY, TELEGRAM
+from peer.extensions.chat.settings import DISCORD, NOTIFY, TELEGRAM
 from peer.extensions.chat.state_keys import (
     NOTIFICATION_CURSOR,
     NOTIFICATION_DUE_AT,
     NOTIFICATION_STAMP,
     NOTIFIER_UPDATES,
 )
+from peer.home.agent_facts import list_agent_folders
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import statistics
+from peer.home.storage import Home, open_home_in, state_keys, statistics
 from peer.home.storage.database import Database
 from peer.home.storage.mail.messages import MAIL_KINDS_SQL
+from peer.home.storage.paths import DATABASE_FILE
+from soma_protocol import DAY_MS
+from soma_protocol.errors import HomeError
 
 SCAN_LOCK = "notify.lock"
 READ_LOCK = "chat.lock"  # Held while the chat is read, and by a resident process that can read it.
+LINGER_LOCK = "notify-retry.lock"
 RESIDENT_LOCK = "chat-resident.lock"
 SCAN_INTERVAL_MS = 15 * 60_000
 CHAT_SCAN_INTERVAL_MS = 5 * 60_000
 BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls change nothing in the home.
 # Marks a scan during a tick, which may have missed the items that were not processed yet.
 _INCOMPLETE = " incomplete"
+_SETTLE_MS = 3_000  # A commit becomes visible only some time after its file has changed.
+# By an agent's directory: the state of its files, the monotonic time of that, and its summary.
+_agent_summaries: dict[str, tuple[object, int, str | None]] = {}
 
 
 class ScanMark(NamedTuple):
@@ -67,8 +77,7 @@ def is_scan_due(peer: LocalPeer) -> bool:
     return (
         not 0 < due_ms - peer.clock.wall_ms() <= SCAN_INTERVAL_MS
         or state.get(NOTIFICATION_STAMP) not in (summary, summary + _get_suffix(peer))
-        or statistics.has_urgent_item_after(peer.home.db, cursor)
-        or (bool(peer.settings[TELEGRAM].chat) and _has_mail_after(peer.home.db, cursor))
+        or _has_mail_after(peer.home.db, cursor)
     )
 
 
@@ -90,7 +99,7 @@ def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
 
 
 def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
-    return (peer.settings[NOTIFY].urls, peer.settings[TELEGRAM].chat)
+    return (peer.settings[NOTIFY].urls, peer.settings[TELEGRAM].chat, peer.settings[DISCORD].user)
 
 
 def _get_suffix(peer: LocalPeer) -> str:
@@ -99,8 +108,9 @@ def _get_suffix(peer: LocalPeer) -> str:
 
 def _has_mail_after(db: Database, row_id: int) -> bool:
     query = (
-        "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND is_local = 0"
-        f" AND kind IN ({MAIL_KINDS_SQL}) LIMIT 1"
+        "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND (kind = 'alert'"
+        f" OR is_local = 0 AND kind IN ({MAIL_KINDS_SQL})"
+        " AND (audience <> 'all' OR kind IN ('note', 'question'))) LIMIT 1"
     )
     return db.read_one(query, row_id) is not None
 
@@ -108,17 +118,48 @@ def _has_mail_after(db: Database, row_id: int) -> bool:
 def _summarize_home(peer: LocalPeer) -> str:
     from peer.interfaces.chat import ChatHooks  # A tick without targets does not load it.
 
-    targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
+    agents = [_summarize_agent(peer, folder) for folder in list_agent_folders(peer.folder)]
+    inputs = (_list_target_settings(peer), peer.settings[NOTIFY].quiet_hours, agents)
+    digest = zlib.crc32(ascii(inputs).encode())
     updates = peer.home.state.get(NOTIFIER_UPDATES)
     news = [hooks.summarize_news(peer) for hooks in list_hooks(ChatHooks)]
-    return " ".join([f"{targets} {updates}", _summarize_pending_actions(peer.home.db), *news])
+    return " ".join([f"{digest} {updates}", _summarize_pending_actions(peer.home.db), *news])
+
+
+def summarize_agent_home(home: Home, now_ms: int) -> str:
+    """Return a text that changes when an agent writes mail, or announces another state."""
+    row_id = home.db.read_int(
+        "SELECT max(+row_id) FROM item WHERE is_local = 1 AND stored_at > 0 AND stored_at > ?"
+        " AND kind IN ('note', 'question', 'answer', 'alert')",
+        now_ms - DAY_MS,
+    )
+    return f"{row_id}:{zlib.crc32(home.state.get(state_keys.AGENT_STATUS) or b'')}"
+
+
+def _summarize_agent(peer: LocalPeer, folder: str) -> str:
+    """Open an agent's database only if its files have changed, since a process may ask often."""
+    files = []
+    for name in (DATABASE_FILE, f"{DATABASE_FILE}-wal"):
+        with suppress(OSError):
+            status = os.stat(os.path.join(folder, name))
+            files.append((status.st_mtime_ns, status.st_size))
+    now_ms = peer.clock.monotonic_ms()
+    known_files, since_ms, summary = _agent_summaries.get(folder, (None, 0, None))
+    if files != known_files:
+        since_ms, summary = now_ms, None
+    if summary is None:
+        summary = ""
+        with suppress(HomeError), closing(open_home_in(folder)) as home:
+            summary = summarize_agent_home(home, peer.clock.wall_ms())
+    _agent_summaries[folder] = files, since_ms, summary if now_ms - since_ms > _SETTLE_MS else None
+    return summary
 
 
 def _summarize_pending_actions(db: Database) -> str:
     """Return a text that changes with the problems, the approvals and the agents' needs."""
     rows = db.read(
         "SELECT count(*), total(since_ms) FROM problem"
-        " WHERE resolved_at IS NULL AND severity = 'critical'"
+        " WHERE resolved_at IS NULL AND (severity = 'critical' OR kind = 'dead_peer')"
         " UNION ALL SELECT count(*), total(rowid + unicode(id)) FROM approval WHERE state = 'open'"
         " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
         " total(length(json_extract(agent, '$.reason')))"

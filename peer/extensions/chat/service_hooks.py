@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from peer.extensions.chat import MODULE
+from peer.extensions.chat import MODULE, PING_MODULE
 from peer.home.local_peer import LocalPeer
 from peer.service.hooks import ServiceHooks
 
@@ -14,7 +14,7 @@ _MIN_TICK_INTERVAL_MS = 2_000  # For the ticks that restart the chat's process.
 class ChatServiceHooks(ServiceHooks):
     """The hooks of this extension."""
 
-    background_commands = (MODULE,)
+    background_commands = (MODULE, PING_MODULE)
 
     def find_tick_reason(self, peer: LocalPeer, elapsed_ms: int, ticked_at: int) -> str:
         from peer.extensions.chat.jobs import should_start_resident
@@ -27,7 +27,7 @@ class ChatServiceHooks(ServiceHooks):
     ) -> Iterator[str]:
         if not name.startswith(("notify.", "telegram.")):
             return
-        from peer.extensions.chat.notifier_exchange import share_targets
+        from peer.extensions.chat.notifier_exchange import forget_removed_targets, share_targets
         from peer.home.environment import record_user_environment
 
         peer = open_peer()
@@ -35,5 +35,6 @@ class ChatServiceHooks(ServiceHooks):
         if name == "telegram.chat":
             record_user_environment(peer)
         share_targets(peer)
+        forget_removed_targets(peer)
         if name == "notify.urls" and value:
             yield f"send a test with `peer config test-notification --as {peer.name}`"

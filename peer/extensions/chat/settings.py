@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from peer.home.config.setting_checks import (
     check_url,
 )
@@ -13,12 +15,39 @@ from peer.home.config.settings import Settings
 from soma_protocol.records import record
 
 
+def parse_quiet_hours(text: str) -> tuple[int, int]:
+    """Return the minutes after midnight of both ends of a period, or raise `ValueError`."""
+    time = r"([01]?[0-9]|2[0-3]):([0-5][0-9])"
+    if match := re.fullmatch(f"{time} ?[-–] ?{time}", text):
+        start, end = (int(match[group]) * 60 + int(match[group + 1]) for group in (1, 3))
+        if start != end:
+            return start, end
+    raise ValueError("use two different times, such as 22:00-07:00")
+
+
+def _check_quiet_hours(text: str) -> None:
+    if text:
+        parse_quiet_hours(text)
+
+
 @record(kw_only=True)
 class NotifySettings:
     """The `[notify]` settings, which determine where the user is notified."""
 
     urls: str = define_setting(
         "", "Apprise or webhook URLs, separated by spaces, that get notifications", is_secret=True
+    )
+    quiet_hours: str = define_setting(
+        "", "when only critical notifications are sent, such as 22:00-07:00", _check_quiet_hours
+    )
+
+
+@record(kw_only=True)
+class PingSettings:
+    """The `[ping]` settings, with which an outside monitor notices that this machine has died."""
+
+    success: str = define_setting(
+        "", "URL of a monitor to call after each successful tick", check_url, is_secret=True
     )
 
 
@@ -51,6 +80,7 @@ class DiscordSettings:
 
 
 NOTIFY = Section("notify", NotifySettings, hosted_values={"urls": ""})
+PING = Section("ping", PingSettings, hosted_values={"success": ""})
 TELEGRAM = Section("telegram", TelegramSettings, hosted_values={"chat": ""})
 DISCORD = Section("discord", DiscordSettings, hosted_values={"user": ""})
 

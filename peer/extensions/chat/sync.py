@@ -1,37 +1,37 @@
-"""Run a scan: read the Telegram chat, then send what each channel has not received."""
+"""Run a scan: read the chats, then send what each channel has not received."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
 
 from peer.bus.mail.updates import flush_outbox
 from peer.extensions.chat import notifier_exchange as notifiers
 from peer.extensions.chat import scan as notification_scan
-from peer.extensions.chat import telegram
 from peer.extensions.chat.bots.base import SendError
-from peer.extensions.chat.delivery import (
-    Channel,
-    deliver_notifications,
-    list_sent_keys,
-)
-from peer.extensions.chat.settings import NOTIFY
-from peer.extensions.chat.targets import list_url_channels
-from peer.extensions.chat.wire import NotifierState, TelegramBot
+from peer.extensions.chat.delivery import Channel, deliver_notifications
+from peer.extensions.chat.news import list_notifications, open_agents
+from peer.extensions.chat.quiet_hours import find_quiet_end_ms, read_quiet_hours
+from peer.extensions.chat.reading import read_chats
+from peer.extensions.chat.silence import has_dead_host
+from peer.extensions.chat.state_keys import NOTIFICATION_DUE_AT, NOTIFIER_STATE
+from peer.extensions.chat.target_state import HANDOVER_MS, load_progress
+from peer.extensions.chat.targets import list_channels
+from peer.extensions.chat.wire import NotifierState
 from peer.home import lock
+from peer.home.clock import sleep_ms
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.chat import ChatHooks, Notification, build_item_notification
-from peer.interfaces.views.action_items import list_action_items
-from peer.trust.approvals.kinds import REMOTE_KIND, load_kind
-from peer.trust.approvals.store import ApprovalStore
-from peer.trust.members import is_steward
+from peer.interfaces.chat import ChatHooks, Notification
+from peer.trust.members import is_own_machine
 from soma_protocol.errors import UsageError
 
 _MAX_CONSECUTIVE_SCANS = 3
+_MAX_LINGER_MS = 40_000
 
 
 def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
-    """Process new Telegram messages and send pending notifications. Failures become problems.
+    """Process new chat messages and send pending notifications. Failures become problems.
 
     Args:
         peer: The local peer.
@@ -47,31 +47,19 @@ def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
             return
 
 
-def list_notifications(peer: LocalPeer) -> list[Notification]:
-    """Return a notification for each item that only the user can resolve, and the extensions'."""
-    # In a summarized list, items would disappear and return, and so be notified twice.
-    items = list_action_items(peer, summarize=False)
-    notifications = [build_item_notification(item) for item in items if item.severity == "critical"]
-    notifications = _assign_approvals(peer, notifications)
-    for hooks in list_hooks(ChatHooks):
-        notifications = hooks.revise_notifications(peer, notifications)
-    return notifications
-
-
-def _assign_approvals(peer: LocalPeer, notifications: list[Notification]) -> list[Notification]:
-    """Let the host of a shared request report it to all targets that it serves (ASK-21)."""
-    rows = {row.id: row for row in peer.home[ApprovalStore].list_open("user")}
-    assigned = []
-    for entry in notifications:
-        row = rows.get(entry.item.subject) if entry.item and entry.item.kind == "approval" else None
-        if row is None:
-            assigned.append(entry)
-        elif row.kind == REMOTE_KIND:
-            host = peer.full_address(row.details["host"])
-            assigned.append(entry._replace(senders=frozenset([host])))
-        else:
-            assigned.append(entry._replace(is_shared=load_kind(peer, row.kind).is_shared))
-    return assigned
+def sync_until_idle(peer: LocalPeer) -> None:
+    """Scan, and stay for the short waits of a retry or an open chat, since no tick may follow."""
+    sync_notifications(peer)
+    deadline_ms = peer.clock.monotonic_ms() + _MAX_LINGER_MS
+    with lock.try_acquire(peer.folder, notification_scan.LINGER_LOCK) as is_locked:
+        while is_locked:
+            wait_ms = peer.home.state.get(NOTIFICATION_DUE_AT) - peer.clock.wall_ms()
+            if not 0 < wait_ms <= deadline_ms - peer.clock.monotonic_ms():
+                return
+            sleep_ms(wait_ms)
+            if peer.is_outdated():  # A target may have been removed.
+                return
+            sync_notifications(peer)
 
 
 def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:
@@ -85,22 +73,22 @@ def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:
     Raises:
         UsageError: No target is configured.
     """
-    channels = [channel for channel, _ in _list_deliveries(peer, notifiers.load_states(peer), [])]
-    if not channels:
+    test = f"This is a test. {peer.name} can notify you here."
+    with ExitStack() as stack:
+        errors = {channel.name: _try_send(channel, test) for channel in list_channels(peer, stack)}
+    if not errors:
         raise UsageError(
             "no notification target is configured",
             "add one with `peer config set notify.urls URL`",
         )
-    test = Notification("test", f"This is a test. {peer.name} can notify you here.")
-    errors = {channel.name: _try_send(channel, test) for channel in channels}
     if None in errors.values():
         sync_notifications(peer, retry_now=True)
     return errors
 
 
-def _try_send(channel: Channel, notification: Notification) -> str | None:
+def _try_send(channel: Channel, text: str) -> str | None:
     try:
-        channel.send(notification)
+        channel.send_text(text)
     except SendError as error:
         return str(error)
     return None
@@ -108,78 +96,76 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
 
 def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     notifiers.share_targets(peer)
-    has_chat = _read_chat(peer)
+    chat_subjects = read_chats(peer)
     mark = notification_scan.mark_scan_start(peer)
     activities = [hooks.assess_activity(peer) for hooks in list_hooks(ChatHooks)]
-    states = notifiers.load_states(peer)
-    events = list_notifications(peer)
+    with ExitStack() as stack:
+        channels = list_channels(peer, stack)
+        times_ms = _serve_channels(peer, channels, retry_now) if channels else []
+    is_alone = bool(channels) and any(each.lacks_standby for each in activities)
+    flush_outbox(peer, notifiers.publish_state(peer, lacks_standby=is_alone))
+    interval_ms = notification_scan.SCAN_INTERVAL_MS
+    if channels and (any(each.may_stall for each in activities) or has_dead_host(peer)):
+        interval_ms = notification_scan.BUSY_SCAN_INTERVAL_MS
+    elif chat_subjects:
+        interval_ms = notification_scan.CHAT_SCAN_INTERVAL_MS
     now_ms = peer.clock.wall_ms()
-    due_ms = now_ms + notification_scan.SCAN_INTERVAL_MS
-    if has_chat:
-        due_ms = now_ms + notification_scan.CHAT_SCAN_INTERVAL_MS
-    channel_names = {telegram.CHAT_CHANNEL} if has_chat else set()
-    for channel, notifications in _list_deliveries(peer, states, events):
-        sent_keys = list_sent_keys(peer, channel)  # A channel forgets the keys that are left out.
-        serving = {each for each, state in states.items() if channel.state_key in state.targets}
-        due = [
-            entry
-            for entry in notifications
-            if entry.key in sent_keys or not (entry.senders and entry.senders <= serving)
-        ]
-        retry_at_ms = deliver_notifications(peer, channel, due, retry_now=retry_now)
-        due_ms = min(due_ms, retry_at_ms or due_ms)
-        channel_names.add(channel.name)
-    is_alone = bool(channel_names) and any(each.lacks_standby for each in activities)
-    recipients = notifiers.publish_state(peer, lacks_standby=is_alone)
-    flush_outbox(peer, recipients)
-    if channel_names and any(each.may_stall for each in activities):
-        due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
+    subjects = chat_subjects | {channel.name for channel in channels}
     with peer.home.transaction(durable=False):
-        peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
-        notification_scan.record_scan(peer, mark, due_ms)
+        peer.home.problems.resolve_all("notification", now_ms, keep=subjects)
+        notification_scan.record_scan(peer, mark, min([now_ms + interval_ms, *times_ms]))
 
 
-def find_bot_to_read(peer: LocalPeer) -> TelegramBot | None:
-    """Return the bot in the settings, unless another machine reads it.
+def _serve_channels(peer: LocalPeer, channels: Sequence[Channel], retry_now: bool) -> list[int]:
+    """Send all that is due, and return the Unix times at which channels have more to do."""
+    progress = {channel: load_progress(peer, channel.state_key) for channel in channels}
+    times_ms = []
+    since_ms = min(each.since_ms for each in progress.values())
+    with ExitStack() as stack:
+        listed = list_notifications(peer, open_agents(peer, stack), since_ms)
+        states = notifiers.load_states(peer)
+        entries = _apply_quiet_hours(peer, states, listed)
+        # A channel that fails may do so slowly.
+        for channel in sorted(channels, key=lambda each: bool(progress[each].backoff.error)):
+            selected = list(_select_for_channel(peer, states, channel, entries))
+            times_ms.append(deliver_notifications(peer, channel, selected, retry_now=retry_now))
+    return [*filter(None, times_ms)]
 
-    Of the user's machines that have the same bot, a steward's or else the first reads it.
-    """
-    bot = notifiers.read_bot(peer.settings)
-    readers = [
-        address for address, state in notifiers.load_states(peer).items() if state.bot == bot
+
+def _apply_quiet_hours(
+    peer: LocalPeer, states: Mapping[str, NotifierState], entries: list[Notification]
+) -> list[Notification]:
+    now_ms = peer.clock.wall_ms()
+    periods = [state.quiet_hours for address, state in states.items() if address != peer.address]
+    periods.append(read_quiet_hours(peer.settings, now_ms))
+    end_ms = find_quiet_end_ms([*filter(None, periods)], now_ms)
+    return [
+        entry._replace(held_until_ms=end_ms) if end_ms and not entry.is_urgent else entry
+        for entry in entries
     ]
-    first = min([peer.address, *readers], key=lambda other: (not is_steward(peer, other), other))
-    return bot if first == peer.address else None
 
 
-def _read_chat(peer: LocalPeer) -> bool:
-    """Read the bot unless another thread or process does, and return whether this machine must."""
-    bot = find_bot_to_read(peer)
-    if bot is not None:
-        with lock.try_acquire(peer.folder, notification_scan.READ_LOCK) as is_locked:
-            if is_locked:
-                telegram.process_chat(peer, bot)
-    return bot is not None
-
-
-def _list_deliveries(
-    peer: LocalPeer, states: Mapping[str, NotifierState], events: list[Notification]
-) -> list[tuple[Channel, list[Notification]]]:
-    """Return each distinct channel with its notifications. Other machines' get only shared ones."""
-    common = [event for event in events if not event.is_chat_only]
-    deliveries = {
-        channel.state_key: (channel, common)
-        for channel in list_url_channels(peer, peer.settings[NOTIFY].urls)
-    }
-    if bot := notifiers.read_bot(peer.settings):
-        channel = telegram.build_channel(bot)
-        deliveries[channel.state_key] = channel, telegram.add_chat_notifications(peer, events)
-    shared_events = [event for event in events if event.is_shared]
-    for address in sorted(states.keys() - {peer.address}):
-        state = states[address]
-        channels = list_url_channels(peer, " ".join(state.urls), peer.short_name(address))
-        if state.bot:
-            channels.append(telegram.build_channel(state.bot, peer.short_name(address)))
-        for channel in channels:
-            deliveries.setdefault(channel.state_key, (channel, shared_events))
-    return [*deliveries.values()]
+def _select_for_channel(
+    peer: LocalPeer,
+    states: Mapping[str, NotifierState],
+    channel: Channel,
+    entries: Sequence[Notification],
+) -> Iterator[Notification]:
+    """Yield this machine's news, and for its own target the news that others cannot send there."""
+    target = channel.state_key
+    progress = load_progress(peer, target)
+    serving = {address for address, state in states.items() if target in state.targets}
+    is_shared = target in notifiers.identify_targets(*states.values())
+    # A machine that has since been removed or restored has sent its messages at the time.
+    former = {*peer.home.state.list_suffixes(NOTIFIER_STATE)} - states.keys()
+    known_at_ms = progress.since_ms + HANDOVER_MS
+    is_new = is_shared and peer.clock.wall_ms() < known_at_ms
+    for entry in entries:
+        if entry.is_chat_only and not (channel.is_chat and channel.is_own):
+            continue
+        missing = entry.senders - serving - (former if is_shared and entry.at_ms else set())
+        if not entry.senders or entry.key in progress.sent:  # A key that is left out is forgotten.
+            yield entry
+        elif missing and channel.is_own:
+            may_learn = is_new and all(is_own_machine(peer, address) for address in missing)
+            yield entry._replace(held_until_ms=known_at_ms) if may_learn else entry

@@ -1,4 +1,4 @@
-"""Send notifications to the Apprise services and webhooks in the setting `notify.urls`.
+"""Send notifications to bots, and to the Apprise services and webhooks in `notify.urls`.
 
 The URLs contain credentials. A target is therefore named by its position and scheme, and nothing
 that Apprise logs or raises is passed on, except an HTTP status code.
@@ -9,24 +9,32 @@ from __future__ import annotations
 import base64
 import logging
 import re
-from functools import partial
+from contextlib import ExitStack
+from functools import cache, partial
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote_to_bytes, urlsplit
 
+from peer.extensions.chat.bots.accounts import list_accounts, open_bot
 from peer.extensions.chat.bots.base import SendError
-from peer.extensions.chat.delivery import Channel
-from peer.extensions.chat.notifier_exchange import identify_target
+from peer.extensions.chat.bots.election import drop_superseded
+from peer.extensions.chat.delivery import Channel, Request, suggest_reading
+from peer.extensions.chat.formatting import format_notification
+from peer.extensions.chat.notifier_exchange import identify_target, load_states
+from peer.extensions.chat.settings import NOTIFY
+from peer.extensions.chat.wire import BotAccount
 from peer.home.http import HttpRequestError, send_request
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
-from peer.home.text import truncate
+from peer.home.text import format_count, one_line
 from peer.interfaces.chat import Notification
 
 TIMEOUT_S = 15
+_MAX_PARTS = 10  # Of one notification, for a service that limits the length of a text.
 # Services disagree on how to escape markup, so its characters are replaced with look-alikes.
-_LOOK_ALIKES = str.maketrans("@<>[]*~#`", "＠‹›［］∗∼＃'")
+_LOOK_ALIKES = str.maketrans("@<>[]*#`", "＠‹›［］∗＃'")
 _MARKUP_SEQUENCES = (
+    (re.compile(r"(?<! )~|~(?!/)"), "∼"),  # Strikethrough, but not a path in a command.
     (re.compile(r"(?<![^\W_])_|_(?![^\W_])"), "＿"),  # Emphasis, but not snake_case.
     (re.compile(r"\|(?=\|)"), "¦"),  # Discord's spoilers.
     (re.compile(r"&(?=\w+;)"), "＆"),  # HTML entities.
@@ -36,7 +44,36 @@ _MARKUP_SEQUENCES = (
 )
 
 
-def list_url_channels(peer: LocalPeer, urls: str, source: str = "") -> list[Channel]:
+def list_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
+    """Return a channel for each target of the user's machines. `stack` closes their connections."""
+    channels = _list_url_channels(peer, peer.settings[NOTIFY].urls)
+    sources = dict.fromkeys(list_accounts(peer.settings), "")
+    for address, state in load_states(peer).items():
+        if address != peer.address:
+            channels += _list_url_channels(peer, " ".join(state.urls), peer.short_name(address))
+            for account in state.bots:
+                sources.setdefault(account, peer.short_name(address))
+    channels += [_build_bot_channel(bot, sources[bot], stack) for bot in drop_superseded(sources)]
+    distinct: dict[str, Channel] = {}
+    for channel in channels:
+        distinct.setdefault(channel.state_key, channel)
+    return [*distinct.values()]
+
+
+def _build_bot_channel(account: BotAccount, source: str, stack: ExitStack) -> Channel:
+    connect = cache(lambda: stack.enter_context(open_bot(account)))
+
+    def prepare(notification: Notification) -> list[Request]:
+        bot = connect()
+        return [partial(bot.send_part, part) for part in format_notification(bot, notification)]
+
+    suffix = f" of {source}" if source else ""
+    remedy = f"check {account.service}.token{suffix} with `peer config show`"
+    name = account.label + suffix
+    return Channel(name, identify_target(account), prepare, remedy, not source, is_chat=True)
+
+
+def _list_url_channels(peer: LocalPeer, urls: str, source: str = "") -> list[Channel]:
     """Return a channel for each distinct URL in the `notify.urls` of this peer, or of `source`."""
     suffix = f" of {source}" if source else ""
     test = f"peer config test-notification --as {peer.name}"
@@ -44,7 +81,8 @@ def list_url_channels(peer: LocalPeer, urls: str, source: str = "") -> list[Chan
         Channel(
             name=name + suffix,
             state_key=identify_target(url),
-            send=partial(_send_to_url, url, f"peer {peer.name}"),
+            prepare=partial(_prepare_requests, peer, url),
+            is_own=not source,
             remedy=f"check notify.urls{suffix}, then run `{test}`",
         )
         for url, name in name_targets(urls).items()
@@ -89,14 +127,45 @@ def load_target(url: str) -> Any:
     return target
 
 
-def _send_to_url(url: str, title: str, notification: Notification) -> None:
+def _prepare_requests(peer: LocalPeer, url: str, notification: Notification) -> list[Request]:
+    text, advice = notification.text, suggest_reading(peer, notification)
+    if files := notification.files:
+        names = one_line(", ".join(file.name for file in files), 200)
+        text += f"\n{format_count(len(files), 'file')} cannot be sent here: {names}"
+        text += f"\n→ {advice} --save ."
+    text = neutralize_markup(text)
     target = load_target(url)
     if target is None:
-        _post_to_webhook(url, neutralize_markup(notification.text))
-        return
-    # A service rejects a longer text at every retry, which would block all later notifications.
-    max_chars = max(target[0].body_maxlen - len(title) - 2, 20)
-    body = truncate(neutralize_markup(notification.text), max_chars)
+        return [partial(_post_to_webhook, url, text)]
+    title = f"peer {peer.name}"
+    parts = _split_text(text, max(target[0].body_maxlen - len(title) - 2, 20))
+    if len(parts) > _MAX_PARTS:
+        parts[_MAX_PARTS - 1 :] = [f"The rest is too long to send here.\n→ {advice}"]
+    return [partial(_send_with_apprise, target, title, part) for part in parts]
+
+
+def _split_text(text: str, max_chars: int) -> list[str]:
+    """Split at line breaks or spaces. The rest of a line may be untrusted, and so is quoted."""
+    parts = []
+    while len(text) > max_chars:
+        ends = (text.rfind(separator, max_chars // 2, max_chars) for separator in "\n ")
+        end = next((end for end in ends if end > 0), max_chars)
+        parts.append(text[:end])
+        text = text[end + 1 :] if text[end] == "\n" else "| " + text[end:].removeprefix(" ")
+    return [*parts, text]
+
+
+def _build_status_error(status: int, retry_after: str = "") -> SendError:
+    is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+    is_delay = re.fullmatch(r"[0-9]{1,9}(\.[0-9]+)?", retry_after)
+    return SendError(
+        f"the service returned HTTP {status}",
+        retry_after_ms=round(float(retry_after) * 1000) if is_delay else 0,
+        is_permanent=status in range(400, 500) and not is_busy,
+    )
+
+
+def _send_with_apprise(target: Any, title: str, body: str) -> None:
     result = call_safely(target.notify, body, title, body_format="text", timeout=TIMEOUT_S)
     if isinstance(result, Exception):  # A plugin's error may quote the URL.
         raise SendError(f"Apprise failed with {type(result).__name__}")
@@ -104,7 +173,7 @@ def _send_to_url(url: str, title: str, notification: Notification) -> None:
         return
     log = " ".join(entry.message for entry in result.logs())
     if status := re.search(r"\berror=([45]\d\d)\b", log):
-        raise SendError(f"the service returned HTTP {status[1]}")
+        raise _build_status_error(int(status[1]))
     raise SendError("the service could not be reached or refused the notification")
 
 
@@ -119,8 +188,8 @@ def _post_to_webhook(url: str, text: str) -> None:
     headers = {"Authorization": f"Basic {credentials.decode()}"} if login else {}
     bare_url = parts._replace(netloc=host).geturl()
     try:
-        status = send_request(bare_url, {"text": text}, headers, TIMEOUT_S).status
+        response = send_request(bare_url, {"text": text}, headers, TIMEOUT_S)
     except HttpRequestError as error:
         raise SendError(str(error)) from None
-    if status >= HTTPStatus.MULTIPLE_CHOICES:
-        raise SendError(f"the service returned HTTP {status}")
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        raise _build_status_error(response.status, response.header("Retry-After"))

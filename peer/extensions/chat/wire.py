@@ -6,13 +6,16 @@ from typing import Annotated, ClassVar, Literal
 
 from soma_protocol import limits
 from soma_protocol.records import record
-from soma_protocol.wire import AtMost, Epoch, Matches
+from soma_protocol.wire import AtMost, Between, Epoch, Matches, Millis, PeerName
 
 MAX_TARGETS = 8
 MAX_TARGET_CHARS = 1_000
 MAX_SERVED_TARGETS = 64
+MAX_SILENCES = 16
+MINUTES_PER_DAY = 24 * 60
 
 Fingerprint = Annotated[str, Matches(r"[0-9a-f]{16}", 16)]
+_Minute = Annotated[int, Between(0, MINUTES_PER_DAY - 1)]
 _Secret = Annotated[str, Matches(r"\S+", MAX_TARGET_CHARS)]
 Service = Literal["telegram", "discord"]
 
@@ -50,12 +53,28 @@ class BotAccount:
 
 
 @record
-class TelegramBot:
-    """A Telegram bot: the base URL of its API, its token and the ID of the user's chat."""
+class QuietHours:
+    """A daily period, in minutes after midnight.
 
-    url: _Secret
-    token: _Secret
-    chat: _Secret
+    Attributes:
+        start_minute: Its first minute.
+        end_minute: The first minute after it.
+        zone: The name of its time zone, or "" if that is unknown.
+        offset_minutes: The zone's present lead over UTC, modulo a day.
+    """
+
+    start_minute: _Minute
+    end_minute: _Minute
+    zone: Annotated[str, Matches(r"\S*", 100)]
+    offset_minutes: _Minute
+
+
+@record
+class Silence:
+    """A dead machine, with the time in the last heartbeat of it or of its agents."""
+
+    machine: PeerName
+    heartbeat_at: Millis
 
 
 @record(kw_only=True)
@@ -65,17 +84,21 @@ class NotifierState:
     Attributes:
         epoch: The epoch of the author's tasks. The state is void in any other.
         urls: The URLs in its settings. Only the same user's machines get them.
-        bot: The bot in its settings. Likewise.
+        bots: The bots in its settings. Likewise.
         targets: The fingerprints of the targets that it serves: those of its user's machines,
-            except any that it has failed to reach.
+            except any that it keeps failing to reach, and never has reached.
         lacks_standby: Whether it coordinates unfinished tasks that no standby could take over.
+        quiet_hours: Those in its settings. Only the same user's machines get them.
+        silences: The deaths that it reports to the user. Likewise.
     """
 
     epoch: Epoch
     urls: Annotated[tuple[_Secret, ...], AtMost(MAX_TARGETS)] = ()
-    bot: TelegramBot | None = None
+    bots: Annotated[tuple[BotAccount, ...], AtMost(MAX_TARGETS)] = ()
     targets: Annotated[tuple[Fingerprint, ...], AtMost(MAX_SERVED_TARGETS)] = ()
     lacks_standby: bool = False
+    quiet_hours: QuietHours | None = None
+    silences: Annotated[tuple[Silence, ...], AtMost(MAX_SILENCES)] = ()
 
 
 @record(kw_only=True)

@@ -16,12 +16,12 @@ class SessionChatHooks(ChatHooks):
     def revise_notifications(
         self, peer: LocalPeer, notifications: list[Notification]
     ) -> list[Notification]:
-        return list(map(_share_if_stuck, notifications))
+        return list(map(_date_if_stuck, notifications))
 
 
-def _share_if_stuck(notification: Notification) -> Notification:
-    """Send each time that a session is stuck to the targets of all of the user's machines."""
+def _date_if_stuck(notification: Notification) -> Notification:
+    """Make each time that a session is stuck a notification of its own."""
     item = notification.item
     if item is None or item.kind != "stuck_session":
         return notification
-    return notification._replace(key=f"{item.kind}:{item.subject}:{item.since}", is_shared=True)
+    return notification._replace(key=f"{item.kind}:{item.subject}:{item.since}")

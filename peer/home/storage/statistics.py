@@ -38,16 +38,6 @@ def has_question_since(db: Database, day: int) -> bool:
     return row is not None and row[0] >= day
 
 
-def has_urgent_item_after(db: Database, row_id: int) -> bool:
-    """Return whether a request, an escalation, a question or a turn's mail followed an item."""
-    query = (
-        "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND is_local = 0"
-        " AND (kind IN ('request', 'escalation', 'question') OR kind IN ('note', 'answer')"
-        " AND understood AND json_extract(CAST(data AS TEXT), '$.agent') = 'turn') LIMIT 1"
-    )
-    return db.read_one(query, row_id) is not None
-
-
 def list_published_alerts(db: Database) -> list[bytes]:
     """Return the encoded alerts that members have published, last received first."""
     rows = db.read(

@@ -71,7 +71,7 @@ def list_action_items(
         items += _list_stopped_sync(peer)
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
-    items += _list_own_items(peer, summarize=summarize)
+    items += _list_own_items(peer, summarize=summarize, offline=offline)
     for hooks in list_hooks(ViewHooks):
         items = hooks.revise_action_items(peer, items)
     items = [redact_untrusted(peer, item, item.sender) for item in items]
@@ -109,13 +109,15 @@ def _restrict_to_agent(peer: LocalPeer, items: Iterable[ActionItem]) -> Iterator
             yield item
 
 
-def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[ActionItem]:
+def _list_own_items(peer: LocalPeer, *, summarize: bool, offline: bool) -> Iterator[ActionItem]:
     """Yield the items that the peer's own directory suffices for, except an outage."""
     if reason := _describe_stop(peer):
         remedy = "see `peer status` for details"
         yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
     yield from _list_failed_tick(peer)
-    yield from _list_agent_items(peer)
+    agent_items = list(_list_agent_items(peer, offline=offline))
+    silent = {item.subject for item in agent_items if item.kind == "silent_machine"}
+    yield from agent_items
     yield from list_approval_items(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
@@ -125,6 +127,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
         _convert_problem(peer, problem)
         for problem in peer.home.problems.list_open()
         if problem.kind != "outage"
+        and not (problem.kind == "dead_peer" and problem.subject in silent)
         and (
             problem.kind != "new_member"
             or problem.subject in get_authorization(peer).active_members
@@ -169,12 +172,23 @@ def _list_stopped_sync(peer: LocalPeer) -> Iterator[ActionItem]:
         yield make_action_item(peer, "service_stopped", "", text, remedy, severity="warn")
 
 
-def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:
+def _list_agent_items(peer: LocalPeer, *, offline: bool) -> Iterator[ActionItem]:
     if has_agents(peer):
         from peer.agents.status import list_agents
         from peer.interfaces.views.agents import list_agent_items
 
-        yield from list_agent_items(peer, list_agents(peer))
+        agents = list_agents(peer)
+        silent: dict[str, ActionItem] = {}
+        if peer.home.problems.list_open("dead_peer"):
+            from peer.interfaces.views.silence import list_silent_machines
+
+            items = list_silent_machines(peer, agents, offline=offline)
+            silent = {item.subject: item for item in items}
+        yield from silent.values()
+        covered = {agent.name for agent in agents if agent.machine in silent}
+        for item in list_agent_items(peer, agents):
+            if item.kind != "offline_agent" or item.subject not in covered:
+                yield item
 
 
 def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:

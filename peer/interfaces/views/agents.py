@@ -96,12 +96,12 @@ def _list_move_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionIte
 
 
 def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
-    """Yield one item for all agents that are paused for the same reason, such as a lost login."""
-    groups: dict[str, list[AgentSummary]] = {}
+    """Yield one item for a machine's agents that are paused for one reason, such as a login."""
+    groups: dict[tuple[str, str], list[AgentSummary]] = {}
     for agent in agents:
         if agent.state in ("paused", "damaged") and agent.reason != PAUSED_BY_USER:
-            groups.setdefault(agent.reason, []).append(agent)
-    for reason, members in groups.items():
+            groups.setdefault((agent.machine, agent.reason), []).append(agent)
+    for (_, reason), members in groups.items():
         first = members[0]
         subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
         text = f"{subject} no turns: {reason}"

@@ -37,7 +37,7 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
         ActionItem(
             kind="question",
             subject=message.id[:8],
-            severity="critical" if _is_for_user(peer, message) else "info",
+            severity="critical" if is_for_user(peer, message) else "info",
             text=_describe_direct_question(peer, message, text),
             remedy=f"answer with `peer message reply {message.id[:8]} TEXT`",
             since=format_timestamp(message.stored_at),
@@ -45,7 +45,7 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
             id=message.id,
         )
         for message, text in _find_unanswered_questions(peer)
-        if _is_for_user(peer, message) or (message.read_at is None and not message.is_internal)
+        if is_for_user(peer, message) or (message.read_at is None and not message.is_internal)
     ]
     if summarize and (omitted_count := len(items) - _MAX_LISTED_MESSAGES) > 1:
         text = f"{omitted_count} more questions are unanswered"
@@ -66,7 +66,7 @@ def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
         # An agent's alert opens a problem, which has an item of its own.
         if message.kind == "note" or (message.kind == "alert" and message.is_internal)
         if message.is_internal or (not message.auto and _is_from_trusted_turn(peer, message))
-        if _is_for_user(peer, message)
+        if is_for_user(peer, message)
     ]
     if not messages:
         return []
@@ -82,7 +82,7 @@ def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
     ]
 
 
-def _is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
+def is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether a message is for a steward or from an agent, and is meant for no session."""
     head = load_readable_head(message)
     if head is not None and _is_from_trusted_turn(peer, message):

@@ -9,7 +9,7 @@ import pytest
 pytest.importorskip("peer.extensions.sessions")
 pytest.importorskip("peer.extensions.tasks")
 
-from peer.extensions.chat.sync import list_notifications
+from peer.extensions.chat.news import list_notifications
 from peer.extensions.sessions.tools import server
 from peer.extensions.tasks import TASK_KINDS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome

@@ -122,14 +122,14 @@ def test_unsent_notification_is_reported_and_retried_with_backoff(service: Servi
         for _ in range(4):
             sync_notifications(core)
             counts.append(service.request_count)
-            network.clock.advance(61_000)
+            network.clock.advance(2_100)
         assert counts == [1, 2, 2, 3]
         [failure] = list_failures(core)
         assert "503" in failure
 
         service.status = 200
         assert not is_scan_due(core)
-        network.clock.advance(180_000)
+        network.clock.advance(6_000)
         assert is_scan_due(core)
         sync_notifications(core)
     assert (len(service.texts), len(other_requests), list_failures(core)) == (1, 1, [])
@@ -266,8 +266,8 @@ def test_text_that_a_service_always_rejects_does_not_block_later_ones() -> None:
         set_targets(core, url.replace("http", "json"))
         for _ in range(4):
             sync_notifications(core, retry_now=True)
-    assert ["disk is full" in text for text in accepted] == [True]
-    assert len(list_failures(core)) == 1
+    assert sum("disk is full" in text for text in accepted) == 1
+    assert (sum("peer status" in text for text in accepted), list_failures(core)) == (2, [])
 
 
 def test_escalation_cannot_pass_for_the_question_of_a_task(service: Service) -> None:

@@ -204,7 +204,7 @@ def test_bot_of_a_key_thief_is_dropped_with_the_key(
     if not is_signer_stored:
         monkeypatch.setattr(notifiers, "NOTIFIER_SIGNER", KeyFamily(TextKey, "unused"))
     thief = night["core"].address
-    assert notifiers.load_states(night["scout"])[thief].bot
+    assert notifiers.load_states(night["scout"])[thief].bots
     night.network.rekey("core", "compromised")
     night.run("scout")
     assert thief not in notifiers.load_states(night["scout"])

@@ -14,8 +14,8 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.views.tasks import describe_agent
 from peer.home.local_peer import LocalPeer
-from peer.home.text import one_line
-from peer.interfaces.chat import PLAIN_TEXT, ChatCommand, quote_text
+from peer.home.text import format_count, one_line
+from peer.interfaces.chat import ChatCommand, quote_text
 from soma_protocol import DAY_MS
 
 _MAX_LISTED_TASKS = 20
@@ -45,6 +45,13 @@ def _list_chat_tasks(peer: LocalPeer) -> list[Task]:
     ]
 
 
+def describe_open_tasks(peer: LocalPeer) -> str:
+    """Return a sentence on the user's unfinished tasks, or "" if there are none."""
+    count = sum(task.state in OPEN_STATES for task in _list_chat_tasks(peer))
+    subject = format_count(count, "task is", "tasks are")
+    return f"{subject} still open; see /tasks, and end one with /cancel ID." if count else ""
+
+
 def _format_task_list(peer: LocalPeer) -> str:
     """Return the reply to `/tasks`."""
     tasks = _list_chat_tasks(peer)
@@ -70,7 +77,7 @@ def format_task(peer: LocalPeer, task: Task) -> str:
 
 
 COMMANDS = {
-    PLAIN_TEXT: ChatCommand((), "Send any text to run it as a task.", _start_plain_task),
+    "/do": ChatCommand(("TEXT",), "Run a text as a task.", _start_plain_task),
     "/tasks": ChatCommand(
         (), "List open and recent tasks.", lambda peer, *_: _format_task_list(peer)
     ),

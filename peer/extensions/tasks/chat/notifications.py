@@ -71,7 +71,7 @@ def add_task_notifications(
         peer.home[TaskStore].list_recent(peer.clock.wall_ms() - _MAX_RESULT_AGE_MS)
     ):
         if task.state == "done" and task.is_own and LABEL in task.options.labels:
-            yield Notification(task.id, format_task(peer, task), is_chat_only=True)
+            yield Notification(task.id, format_task(peer, task), is_chat_only=True, is_urgent=True)
 
 
 def _list_senders(peer: LocalPeer, *tasks: Task) -> frozenset[str]:
@@ -110,7 +110,6 @@ def _build_stall_notification(peer: LocalPeer, item: ActionItem) -> Notification
         key += f":{neighbour.epoch}:{neighbour.seq}"
     return build_item_notification(item)._replace(
         key=key,
-        is_shared=neighbour is not None or any(task.options.is_remote for task in tasks),
         senders=frozenset() if code in _SUBMITTER_CODES else _list_senders(peer, *tasks),
     )
 
@@ -138,7 +137,7 @@ def _add_task_details(
     if task.is_foreign:
         text += f" (on {peer.short_name(task.submitter)})"
     senders = _list_senders(peer, task)
-    return notification._replace(key=key, text=text, is_shared=True, senders=senders)
+    return notification._replace(key=key, text=text, senders=senders)
 
 
 def _format_question(task: Task) -> str:
@@ -172,7 +171,7 @@ def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
             key = f"finished:{first_id}:{sum(member.attempt for member in members)}"
             text = _describe_finished(peer, task, members)
             senders = _list_senders(peer, task)
-            yield Notification(key, text, is_shared=_is_shared(task), senders=senders)
+            yield Notification(key, text, senders=senders)
 
 
 def _list_plan_members(peer: LocalPeer, task: Task) -> list[Task | TaskRecord]:

@@ -169,6 +169,19 @@ class MessageStore(Store):
             max_items,
         )
 
+    def list_unread_since(self, since_ms: int) -> list[StoredMessage]:
+        """Return the inbox's unread messages from a wall-clock time on, oldest first."""
+        where = f"{IN_INBOX_SQL} AND item.read_at IS NULL AND item.stored_at >= ?"
+        return self._select_visible(f"{where} ORDER BY item.row_id", since_ms)
+
+    def list_written_since(self, since_ms: int) -> list[StoredMessage]:
+        """Return the local peer's mail from a wall-clock time on, oldest first."""
+        return self._select_visible(
+            "item.is_local = 1 AND item.stored_at > 0 AND item.stored_at >= ?"
+            f" AND item.kind IN ({MAIL_KINDS_SQL}) ORDER BY item.stored_at, item.row_id",
+            since_ms,
+        )
+
     def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
         """Return the direct questions that have no later reply, newest first.
 

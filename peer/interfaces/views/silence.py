@@ -1,0 +1,113 @@
+"""Find the user's dead machines whose agents have work (HEALTH-8).
+
+Everything is judged as of this machine's last look at the heartbeats, so its own sleep, or an
+outage of the shared folder, makes no work overdue.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import chain
+
+from peer.agents.peers import iter_hosted_agents
+from peer.agents.replication.copies import view_copy
+from peer.agents.replication.status import find_current_copy
+from peer.agents.routines.store import RoutineStore
+from peer.agents.status import AgentSummary
+from peer.agents.turns.store import TurnStore
+from peer.bus.mail.mailbox import POLL_TIMEOUT_S, REPLY_KINDS
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import call_with_timeout
+from peer.home.storage import state_keys
+from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import HomeError, ShareError
+from soma_registry.inbox import list_inbox
+
+CATCH_UP_MS = 4 * 60_000  # A synchronised folder may show old heartbeats for this long.
+
+
+def list_silent_machines(
+    peer: LocalPeer, agents: Sequence[AgentSummary], *, offline: bool
+) -> Iterator[ActionItem]:
+    """Yield an item for each dead machine on which a routine is due or mail waits.
+
+    Args:
+        peer: The local machine.
+        agents: The user's agents.
+        offline: Whether to leave out the mail that only the shared folder shows.
+    """
+    checked_ms = peer.home.state.get(state_keys.LAST_WALL_MS)
+    for problem in peer.home.problems.list_open("dead_peer"):
+        machine = problem.subject
+        hosted = [agent for agent in agents if agent.machine == machine and not agent.is_local]
+        if not hosted or checked_ms - min(problem.since_ms, _find_return_ms(peer)) < CATCH_UP_MS:
+            continue
+        work = [_describe_work(peer, agent, checked_ms, offline=offline) for agent in hosted]
+        if not any(work):
+            continue
+        text = f"{machine} has stopped responding: {'; '.join(filter(None, work))}"
+        names = [agent.name for agent in hosted]
+        place = peer.name
+        if not all(find_current_copy(peer, name) for name in names):
+            place = "a machine that has a copy"
+        commands = ", ".join(f"`peer agent move {name} ~/agents/{name}`" for name in names)
+        remedy = f"start {machine} again, or if it is lost, run on {place} {commands}"
+        yield make_action_item(peer, "silent_machine", machine, text, remedy, problem.since_ms)
+
+
+def _find_return_ms(peer: LocalPeer) -> int:
+    """Return the time since which this machine has been running, and has had the shared folder."""
+    outages = [problem for problem in peer.home.problems.list_since(0) if problem.kind == "outage"]
+    ends_ms = [outage.resolved_at or peer.clock.wall_ms() for outage in outages]
+    return max([peer.home.state.get(state_keys.RETURNED_AT), *ends_ms])
+
+
+def _describe_work(peer: LocalPeer, agent: AgentSummary, now_ms: int, *, offline: bool) -> str:
+    """Return a clause about the work that an agent would do if its machine ran, or ""."""
+    row = peer.home.neighbours.all().get(agent.name)
+    last_state = json.loads(row.agent)["state"] if row and row.agent else ""
+    if agent.state == "halted" or last_state == "paused":
+        return ""
+    if _has_due_routine(peer, agent.name, now_ms):
+        return f"a routine of {agent.name} is due"
+    if agent.waiting_messages or _has_undelivered_mail(peer, agent.name, offline=offline):
+        return f"mail waits for {agent.name}"
+    return f"{agent.name} was answering" if last_state == "busy" and agent.open_questions else ""
+
+
+def _has_due_routine(peer: LocalPeer, name: str, now_ms: int) -> bool:
+    """Every agent has the default heartbeat, which therefore does not count."""
+    if copy := find_current_copy(peer, name):
+        with suppress(HomeError), view_copy(peer, copy) as agent:
+            store = agent.home[RoutineStore]
+            pending = agent.home[TurnStore].list_causes("pending")
+            runs = filter(None, (store.find_run(cause.subject) for cause in pending))
+            return any(run.set_by != "default" for run in runs) or any(
+                routine.set_by != "default" and routine.is_approved
+                for routine in store.list_all()
+                if 0 < routine.next_at <= now_ms
+            )
+    return False
+
+
+def _has_undelivered_mail(peer: LocalPeer, name: str, *, offline: bool) -> bool:
+    """Look in the local outboxes, and in the shared folder for the mail of other machines."""
+    others = set(get_authorization(peer).active_members)
+    for sender in chain([peer], iter_hosted_agents(peer)):
+        others.discard(sender.name)
+        if any(
+            message.kind in (*REPLY_KINDS, "alert") and message.state in ("waiting", "paged")
+            for message in sender.home.messages.list_unacknowledged()
+            if message.audience == peer.full_address(name) and not message.auto
+        ):
+            return True
+    if not (offline or peer.home.problems.get_outage()):
+        with suppress(ShareError):
+            scan = partial(list_inbox, peer.share, name)
+            listing = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
+            return any(page.author in others for page in listing.pages)
+    return False
