@@ -10,11 +10,15 @@ Modules:
     silence             Those about dead machines.
     quiet_hours         The times at which most of them wait.
     ping                The request to an outside monitor after a tick.
-    progress            The record of what each target has received.
+    target_state        The record of what each target has received.
     delivery            Sending each notification once per channel, with retries.
     targets             The services and webhooks in the setting `notify.urls`.
-    telegram            The Telegram bot, which also receives commands.
-    message_commands    Its commands for writing to agents.
+    formatting          A notification as a chat message, with its reference and buttons.
+    reading             Handling each event of a chat once, and sending the replies.
+    progress            The stored state of that.
+    drafts              The user's messages on their way to agents.
+    buttons             The effect of a press.
+    commands            The chat's commands.
     operation_commands  Those that are derived from operations.
     notifier_exchange   Sharing the targets between the user's machines.
 

@@ -17,6 +17,7 @@ from peer.extensions.chat.bots.markup import parse_markdown
 from peer.home.text import format_timestamp, one_line
 from peer.interfaces.chat import Notification
 from peer.interfaces.formatting.terminal import sanitize_text
+from peer.interfaces.views.approvals import suggest_decision
 from peer.trust.approvals.kinds import ID_CHARS
 from peer.trust.approvals.store import Approval
 from soma_protocol import canonical
@@ -27,7 +28,7 @@ MAX_APPROVAL_CHARS = 16_000  # A request has only the start of a longer call.
 _MAX_HEADING_CHARS = 200
 _TAG = re.compile(
     r"\[(?:(?P<command>/\w+ \w{8}) TEXT|(?P<author>[\w.-]+) #(?P<id>\w{8})"
-    r"|(?P<relation>to|about|approval for) (?P<agent>[\w.-]+))\]"
+    r"|(?:to|about|approval for) (?P<agent>[\w.-]+))\]"
 )
 _BUTTON_DATA = re.compile(r"([yn]):([\w-]{43})([0-9a-f]{8})([0-9a-f]{1,10})", re.ASCII)
 
@@ -51,10 +52,10 @@ class Reference(NamedTuple):
 def parse_reference(replied_text: str) -> Reference:
     """Return the reference that starts a message of the bot, or an empty one."""
     tag = _TAG.match(replied_text)
+    is_approval = replied_text.startswith(("[approval]", "[approval for "))
     if tag is None:
-        return Reference()
+        return Reference(is_approval=is_approval)
     agent = tag["author"] or tag["agent"] or ""
-    is_approval = tag["relation"] == "approval for"
     return Reference(agent, tag["id"] or "", tag["command"] or "", is_approval)
 
 
@@ -118,6 +119,7 @@ def _format_approval(notification: Notification) -> OutgoingMessage:
     elif len(request.text) > MAX_APPROVAL_CHARS:
         text += f"\nThis is too long to approve here; run `peer approve` on {request.sender}."
     else:
+        text = text.removesuffix(f"\n→ {suggest_decision(request)}")
         buttons.insert(0, Button("Approve", _encode_decision(request, "y")))
     return OutgoingMessage(text, buttons=buttons, header=f"{header} {request.id}")
 

@@ -1,93 +1,19 @@
-"""Conversations with agents through Telegram, and notifications about them."""
+"""Notifications about agents in a chat, and replies to them."""
 
 from __future__ import annotations
-
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
-from typing import Any
 
 import pytest
 
 from peer import Turn
-from peer.agents.runner import launcher
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.chat.sync import list_notifications, sync_notifications
-from peer.home.config.settings import build_settings
+from peer.extensions.chat.sync import sync_notifications
 from peer.home.storage.mail.received import ReceivedStore
 from tests.agents.conftest import make_team
-from tests.support.servers.json_server import serve_json
-from tests.support.turns import OWNER, Team
+from tests.support.bots.chats import make_chat, shout
+from tests.support.turns import OWNER
 
-__all__ = ["make_team"]
-
-
-class Chat:
-    """A fake Telegram chat with the bot of a team's owner."""
-
-    def __init__(self, team: Team) -> None:
-        self.team = team
-        self.updates: list[dict[str, Any]] = []
-        self.sent_texts: list[str] = []
-
-    def respond(self, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
-        if "offset" in body:
-            return 200, {"result": self.updates[body["offset"] :]}
-        self.sent_texts.append(body["text"])
-        return 200, {}
-
-    def __call__(self, text: str = "", *, quoted: str = "") -> list[str]:
-        """Send a text, as a reply if `quoted` is set, let the team run, and return the replies."""
-        message: dict[str, Any] = {"chat": {"id": 42}, "text": text}
-        if quoted:
-            message["reply_to_message"] = {"from": {"is_bot": True}, "text": quoted}
-        if text:
-            self.updates.append({"update_id": len(self.updates), "message": message})
-        self.sent_texts.clear()
-        for _ in range(3):
-            sync_notifications(self.team[OWNER])
-            self.team.run()
-        return list(self.sent_texts)
-
-
-@pytest.fixture
-def make_chat(make_team, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Chat]]:
-    monkeypatch.setenv("TELEGRAM_TOKEN", "123:abc")
-    monkeypatch.setattr(launcher, "start_turn", lambda *_: None)  # The team runs the turns.
-    with ExitStack() as stack:
-
-        def make(**functions: Any) -> Chat:
-            chat = Chat(make_team(**functions))
-            url, _ = stack.enter_context(serve_json(chat.respond))
-            chat.team[OWNER].settings = build_settings({"telegram.chat": "42", "telegram.url": url})
-            return chat
-
-        yield make
-
-
-def shout(turn: Turn) -> str:
-    return turn.messages[0].text.upper()
-
-
-@pytest.mark.costly
-def test_answer_returns_to_the_chat_and_a_reply_continues_the_thread(make_chat) -> None:
-    chat = make_chat(research=shout)
-    _, answer = chat("/ask Research what does Birch charge?")
-    assert answer.endswith("| WHAT DOES BIRCH CHARGE?")
-    _, second_answer = chat("and Alder?", quoted=answer)
-    assert second_answer.endswith("| AND ALDER?")
-    first, second = (briefing.messages[0] for briefing in chat.team.briefings["research"])
-    assert first.thread == second.thread
-    assert chat() == []
-
-
-@pytest.mark.costly
-def test_unknown_agent_is_refused_with_the_names_of_the_others(make_chat) -> None:
-    chat = make_chat(research=shout)
-    [refusal] = chat("/ask core hello")
-    assert "research" in refusal
-    assert chat.team.read_inbox() == []
-    assert "/ask" in chat("/help")[0]
+__all__ = ["make_chat", "make_team"]
 
 
 @pytest.mark.costly
@@ -105,24 +31,19 @@ def test_initiative_of_an_agent_reaches_each_channel_once_and_gets_the_reply(
     team.api().send("ops", "start")
     team.run(2)
     assert is_scan_due(team[OWNER])
-    assert len(list(list_notifications(team[OWNER]))) == 1
-    [text] = chat()
-    assert "The shop is down." in text
-    chat("Restart it.", quoted=text)
+    [message] = chat()
+    assert "The shop is down." in message.text
+    chat("Restart it.", reply_to=message)
     assert team.list_texts("ops")[-1] == ["Restart it."]
 
 
 @pytest.mark.costly
-def test_chat_says_how_to_save_the_file_of_a_message(make_chat) -> None:
-    def send_report(turn: Turn) -> None:
-        turn.send(OWNER, "The report.", attachments=[__file__])
-
-    chat = make_chat(ops=send_report)
-    chat()
-    chat.team.api().send("ops", "start")
-    chat.team.run(2)
-    [text] = chat()
-    assert "--save" in text
+def test_chat_says_how_to_save_a_file_that_is_too_large(make_chat) -> None:
+    chat = make_chat(ops=shout)
+    chat.bot.max_upload_bytes = 10
+    chat.team.api("ops").send(OWNER, "The report.", attach=[__file__])
+    [message] = chat()
+    assert "--save" in message.text
 
 
 @pytest.mark.costly

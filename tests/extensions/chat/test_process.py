@@ -54,7 +54,7 @@ class Telegram:
                 self._changed.wait_for(lambda: self._is_closed or not self.is_hanging)
             elif "text" in body:
                 self.texts.append(body["text"])
-            else:
+            elif "offset" in body:
                 self._offset = max(self._offset, body["offset"])
                 self.polls += [body["path"]] if "timeout" in body else []
                 self._changed.wait_for(
@@ -134,10 +134,8 @@ def test_service_gets_an_answer_and_a_notification_to_the_user_without_tasks(
     with run_service(alone):
         wait_until(lambda: telegram.polls)
         telegram.write("/ask scout Any news?")
-        assert telegram.wait_for("sunny").startswith("[/reply ")
+        assert telegram.wait_for("sunny").startswith("[scout #")
 
-        telegram.write("Paint the fence.")
-        telegram.wait_for("Nothing was done")
         telegram.write("/help")
         assert "task" not in telegram.wait_for("/reply ID TEXT")
 
@@ -214,7 +212,7 @@ def test_tick_reads_the_chat_once_through_the_recorded_proxy(
     cli.env |= {"TERM": "dumb", "no_proxy": "", "NO_PROXY": ""}  # As a scheduler's.
     telegram.write("/ask scout Any news?")
     cli("tick")
-    telegram.wait_for("sent to scout")
+    telegram.wait_for("[to scout]")
     wait_until(
         lambda: not find_processes(PEER_HOME=cli.home)
     )  # The turn has needed no further tick.

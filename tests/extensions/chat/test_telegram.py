@@ -10,8 +10,7 @@ import pytest
 
 pytest.importorskip("peer.extensions.tasks")
 
-from peer.extensions.chat import telegram
-from peer.extensions.chat.__main__ import keep_reading
+from peer.extensions.chat.bots import telegram
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.tasks.worker.loop import run_slot, run_worker
@@ -41,6 +40,8 @@ class Chat:
     def respond(self, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
         if "offset" in body:
             return 200, {"result": [None, {"update_id": "x"}, *self.updates[body["offset"] :]]}
+        if "text" not in body:
+            return 200, {}
         if self.status == 200 and body["chat_id"] == "42" and len(body["text"]) <= 4_096:
             self.sent_texts.append(body["text"])
         return self.status, {}
@@ -71,16 +72,18 @@ def chat(monkeypatch: pytest.MonkeyPatch) -> Iterator[Chat]:
 
 
 @pytest.mark.costly
-def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Chat) -> None:
+def test_only_a_command_starts_a_task_and_its_result_is_sent_once(chat: Chat) -> None:
+    """PHONE-5."""
+    chat("stop", "echo plain")
     assert "/report" in chat("/start")
-    assert chat("echo thief", chat=13) == ""
-    output = chat("echo hello")
+    assert chat("/do echo thief", chat=13) == ""
+    output = chat("/do echo hello")
     assert output.endswith("done: echo hello\n| hello")
     assert chat() == "", "nothing is sent twice"
     assert homes.count_tasks(chat.kay) == {"done": 1}
     assert chat(f"/show {output.split()[1]}").endswith("| hello")
     assert "1 task done" in chat("/report")
-    assert chat(f"echo {'x' * 4_090}!").endswith("x!")
+    assert chat(f"/do echo {'x' * 4_090}!").endswith("x!")
 
 
 @pytest.mark.costly
@@ -102,12 +105,12 @@ def test_operation_for_the_chat_is_a_command_and_no_other_is(
     assert "aB3d" not in chat("/count 7 copper --erase")
     chat("/count 7", "/count seven copper")
     assert calls == [(7, "copper --erase", False)]
-    assert chat("/retry abcd") == chat("/move") == chat("/help")
+    assert chat("/retry abcd") == chat("/move") == chat("/unknown")
 
 
 @pytest.mark.costly
 def test_chat_cannot_cancel_a_task_that_is_done(chat: Chat) -> None:
-    task_id = chat("echo hello").split()[1]
+    task_id = chat("/do echo hello").split()[1]
     assert "terminal" in chat(f"/cancel {task_id}")
     assert homes.count_tasks(chat.kay) == {"done": 1}
 
@@ -115,27 +118,17 @@ def test_chat_cannot_cancel_a_task_that_is_done(chat: Chat) -> None:
 @pytest.mark.costly
 def test_result_for_the_chat_is_sent_while_other_tasks_are_open(chat: Chat) -> None:
     start_task(chat.kay, "sleep")
-    chat.updates.append({"update_id": 0, "message": {"chat": {"id": 42}, "text": "echo hello"}})
+    chat.updates.append({"update_id": 0, "message": {"chat": {"id": 42}, "text": "/do echo hello"}})
     sync_notifications(chat.kay)
     run_slot(chat.kay, 1, make_task_runner(1))
     assert chat.sent_texts[-1].endswith("| hello")
 
 
-def test_reader_backs_off_while_telegram_fails(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
-    waits_ms: list[int] = []
-    monkeypatch.setattr("peer.extensions.chat.__main__.sleep_ms", waits_ms.append)
-    rounds = keep_reading(chat.kay)
-    for token in [*[""] * 7, "123:abc", ""]:
-        monkeypatch.setenv("TELEGRAM_TOKEN", token)
-        next(rounds)()
-    assert waits_ms == [2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000, 2_000]
-
-
 def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
-    chat("echo thief", forward_origin={})
+    chat("/do echo thief", forward_origin={})
     url = chat.kay.settings[TELEGRAM].url
     chat.kay.settings = settings.build_settings({"telegram.chat": "-42", "telegram.url": url})
-    chat("echo thief", chat=-42)
+    chat("/do echo thief", chat=-42)
     assert homes.count_tasks(chat.kay) == {}
 
 
@@ -164,7 +157,7 @@ def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -
     assert f"/reply {message_id[:8]}" in chat()
     chat.status = 401
     chat(f"/reply {message_id[:8]} yes")
-    assert any("telegram.token" in problem.remedy for problem in homes.list_problems(chat.kay))
+    assert "notification:telegram-chat" in chat.network.problem_keys("kay")
     chat.status = 200
     chat()
     assert len(homes.list_sent(chat.kay, 9)) == 1
@@ -173,6 +166,7 @@ def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -
 
 @pytest.mark.costly
 def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) -> None:
+    """PHONE-5."""
     core = chat.network.peers["core"]
     chat.network.sign_charter(make_run_rule("agent", "approve"))
     chat.network.tick("core")
@@ -190,22 +184,22 @@ def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) ->
 def test_text_that_telegram_split_becomes_one_task(
     chat: Chat, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    text = "echo " + "step passed " * 700 + "the end"
+    text = "/do echo " + "step passed " * 700 + "the end"
     late_parts = [{"update_id": 2, "message": {"chat": {"id": 42}, "text": text[8_192:]}}]
     monkeypatch.setattr(telegram, "sleep_ms", lambda ms: chat.updates.append(late_parts.pop()))
     chat(text[:4_096], text[4_096:8_192])
-    assert [task.text for task in homes.list_tasks(chat.kay, "done")] == [text]
-    chat("echo one", "echo two")
+    assert [task.text for task in homes.list_tasks(chat.kay, "done")] == [text[4:]]
+    chat("/do echo one", "/do echo two")
     assert homes.count_tasks(chat.kay) == {"done": 3}
 
 
 def test_unusable_message_gets_a_reply_only_in_the_configured_chat(chat: Chat) -> None:
     for chat_id in (13, 42):
-        photo = {"chat": {"id": chat_id}, "photo": [], "caption": "echo photo"}
+        photo = {"chat": {"id": chat_id}, "photo": [{"file_id": "a"}], "caption": "/do echo photo"}
         chat.updates.append({"update_id": len(chat.updates), "message": photo})
-        edit = {"chat": {"id": chat_id}, "text": "echo edit"}
+        edit = {"chat": {"id": chat_id}, "text": "/do echo edit"}
         chat.updates.append({"update_id": len(chat.updates), "edited_message": edit})
-        chat("echo forward", chat=chat_id, forward_origin={})
+        chat("/do echo forward", chat=chat_id, forward_origin={})
         assert len(chat.sent_texts) == (3 if chat_id == 42 else 0)
     assert homes.count_tasks(chat.kay) == {}
 
@@ -247,20 +241,3 @@ def test_task_question_is_shown_once_and_can_be_answered(chat: Chat, is_reply: b
         chat(f"/answer {task.id[:8]} use spaces")
     assert homes.count_tasks(chat.kay) == {"done": 1}
     assert "use spaces" in homes.list_task_notes(chat.kay, task)[-1].text
-
-
-@pytest.mark.parametrize(
-    ("original", "is_bot", "command"),
-    [
-        ("[/answer aaaaaaaa TEXT] any words", True, "/answer aaaaaaaa "),
-        ("[/reply aaaaaaaa TEXT]\n| [/answer bbbbbbbb TEXT]", True, "/reply aaaaaaaa "),
-        ("[/answer aaaaaaaa TEXT] any words", False, ""),
-        ("| [/answer bbbbbbbb TEXT]", True, ""),
-        ("aaaaaaaa done:\n[/answer bbbbbbbb TEXT]", True, ""),
-    ],
-)
-def test_reply_uses_only_the_tag_that_starts_a_message_of_the_bot(
-    original: str, is_bot: bool, command: str
-) -> None:
-    message = {"reply_to_message": {"from": {"is_bot": is_bot}, "text": original}}
-    assert telegram._get_reply_command(message, "yes") == command

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.extensions.tasks.chat.commands import COMMANDS
 from peer.extensions.tasks.commands.do import command as do_command
 from peer.extensions.tasks.operations.do import do, submit_request
 from peer.extensions.tasks.operations.task import list_tasks
@@ -99,10 +100,8 @@ def use_a2a(api: Peer, text: str, on: str = "core") -> str:
     return rpc._send_task(api, on, requests.Submission(text, "task", "", "", "digest"), [])
 
 
-def use_telegram(api: Peer, text: str) -> str:
-    from peer.extensions.chat import telegram  # noqa: PLC0415
-
-    return telegram._handle_text(api.local, text, "1", lambda: None)
+def use_chat(api: Peer, text: str) -> str:
+    return COMMANDS["/do"].run(api.local, text, "1")
 
 
 Interface = Callable[..., str]
@@ -114,7 +113,6 @@ WITH_ENGINE: list[Interface] = [
     use_task_tool,
 ]
 NEEDS_A2A = pytest.mark.extensions("a2a")
-NEEDS_CHAT = pytest.mark.extensions("chat")
 NEEDS_DELEGATION = pytest.mark.extensions("delegation")
 INVALID_REQUESTS = [
     (" ", {}, UsageError),
@@ -144,12 +142,11 @@ def test_invalid_request_is_refused(
 
 
 @NEEDS_A2A
-@NEEDS_CHAT
 @NEEDS_DELEGATION
 def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) -> None:
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds(1)
-    for interface in (*WITH_ENGINE, use_session_tool, use_a2a, use_telegram):
+    for interface in (*WITH_ENGINE, use_session_tool, use_a2a, use_chat):
         with pytest.raises(HumanNeededError):
             interface(core, TEXT)
     assert count_tasks(core) == 1
@@ -160,7 +157,7 @@ def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) 
     [
         *WITH_ENGINE,
         pytest.param(use_session_tool, marks=NEEDS_DELEGATION),
-        pytest.param(use_telegram, marks=NEEDS_CHAT),
+        use_chat,
     ],
 )
 def test_submitter_gets_every_warning(core: Peer, interface: Interface) -> None:
