@@ -47,7 +47,10 @@ class Extension(Manifest):
         "telegram": "settings:get_token_source",
         "discord": "settings:get_discord_token_source",
     }
-    commands = {"config test-notification": "command:command"}
+    commands = {
+        "config test-notification": "command:command",
+        "config connect": "bots.command:command",
+    }
     jobs = {"ended": "jobs:ENDED"}
     hooks = {
         "NotifierHooks": "notifier_hooks:ChatNotifierHooks",

@@ -53,7 +53,7 @@ class PingSettings:
 
 @record(kw_only=True)
 class TelegramSettings:
-    """The `[telegram]` settings for submitting tasks and receiving results in a Telegram chat."""
+    """The `[telegram]` settings, which `peer config connect telegram` fills in."""
 
     chat: str = define_setting(
         "", "id of the only chat that the bot accepts; empty disables the bot"
@@ -83,6 +83,12 @@ NOTIFY = Section("notify", NotifySettings, hosted_values={"urls": ""})
 PING = Section("ping", PingSettings, hosted_values={"success": ""})
 TELEGRAM = Section("telegram", TelegramSettings, hosted_values={"chat": ""})
 DISCORD = Section("discord", DiscordSettings, hosted_values={"user": ""})
+USER_SETTINGS = {"telegram": "telegram.chat", "discord": "discord.user"}  # By service.
+
+
+def get_bot_settings(settings: Settings, service: str) -> TelegramSettings | DiscordSettings:
+    """Return the section of the service `telegram` or `discord`."""
+    return settings[TELEGRAM] if service == "telegram" else settings[DISCORD]
 
 
 def has_bot(settings: Settings) -> bool:

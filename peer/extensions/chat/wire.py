@@ -38,7 +38,7 @@ class BotAccount:
     url: _Secret
     token: _Secret
     user: _Secret
-    paired_at: int = 0
+    paired_at: Annotated[int, Between(0, 1 << 45)] = 0
     start: Annotated[str, Matches(r"[0-9]*", 20)] = ""
 
     @property

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 import textwrap
 from collections.abc import Iterable
 
 import click
 
+from peer.home.validation import check_utf8
 from peer.interfaces.formatting import output
+from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
-from soma_protocol.errors import HumanNeededError
+from soma_protocol.errors import HumanNeededError, UsageError
 
 YES_OPTION = click.option("--yes", "-y", is_flag=True, help="Make the changes without asking")
+
+_MAX_SECRET_BYTES = 16 * 1024
 
 
 def shorten_paths(text: str) -> str:
@@ -55,3 +60,24 @@ def confirm_changes(
         raise HumanNeededError("nothing was changed; run this at a terminal, or add --yes")
     if not click.confirm("Continue?", default=default, err=True):
         raise click.ClickException("nothing was changed")
+
+
+def ask_secret(label: str, path: str | None) -> str:
+    """Read a secret from a file (`-` is stdin), or ask without echo. Raises `UsageError`."""
+    if path in (None, "-") and is_terminal(sys.stdin):
+        value = str(click.prompt(f"{label} (not shown)", hide_input=True, err=True))
+    elif path is None:
+        raise UsageError("the secret cannot be asked for", "run this at a terminal, or give --file")
+    else:
+        try:
+            with click.open_file(path, "rb") as file:
+                data = file.read(_MAX_SECRET_BYTES + 1)
+        except OSError as error:
+            raise UsageError(f"cannot read {path} ({error.strerror})", "check the path") from error
+        if len(data) > _MAX_SECRET_BYTES:
+            raise UsageError(f"the secret exceeds {_MAX_SECRET_BYTES >> 10} KiB", "check the path")
+        value = decode_text(data, "replace")
+    check_utf8(value, "the secret")
+    if not value.strip() or re.search("[\0\ufffd]", value):
+        raise UsageError("the secret is empty, or is not text", "give its value as text")
+    return value.strip()

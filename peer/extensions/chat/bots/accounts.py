@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from peer.extensions.chat.bots.base import Bot, SendError
 from peer.extensions.chat.bots.telegram import TelegramBot
-from peer.extensions.chat.settings import DISCORD, TELEGRAM
+from peer.extensions.chat.settings import DISCORD, TELEGRAM, USER_SETTINGS
 from peer.extensions.chat.wire import BotAccount, Service
 from peer.home.config.settings import Settings
 from peer.home.secret_files import read_secret
@@ -54,7 +54,7 @@ def is_valid_token(service: Service, token: str) -> bool:
 def find_account_problem(account: BotAccount) -> str:
     """Return why an account can be neither used nor shared, or "" if it is well-formed."""
     if not re.fullmatch(r"[1-9][0-9]{0,19}", account.user):  # Telegram's groups are negative.
-        setting = "telegram.chat" if account.service == "telegram" else "discord.user"
+        setting = USER_SETTINGS[account.service]
         return f"{setting} must be the numeric ID of the user in a private chat"
     if not account.token:
         return f"{account.service}.token names no variable or readable file with a token"

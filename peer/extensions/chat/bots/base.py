@@ -228,7 +228,7 @@ class Bot(ABC):
         "" and the cursor of another bot or pairing stand for the time of the pairing.
         """
         events = [] if self._is_superseded else self._fetch_events(cursor)
-        if self.account.paired_at and any(event.has_content for event in events):
+        if self.account.paired_at and events:
             self._is_superseded = self.fetch_pairing_time() > self.account.paired_at
         if self._is_superseded:
             raise SendError(

@@ -7,8 +7,11 @@ table becomes a list of rows, since a phone is too narrow for columns.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from html import unescape
 from typing import TYPE_CHECKING, Literal, NamedTuple
+from urllib.parse import unquote
 
 if TYPE_CHECKING:
     from markdown_it.tree import SyntaxTreeNode
@@ -89,7 +92,14 @@ def parse_markdown(source: str) -> StyledText:
     if max(levels, default=0) >= _MAX_NESTING - 1:
         return StyledText(source)
     content = _render(SyntaxTreeNode(tokens))
-    return content if content.text.strip() else StyledText(source)
+    languages = [token.info.partition(" ")[0] for token in tokens if token.type == "fence"]
+    shown = _count_letters("".join([content.text, *languages]))
+    is_complete = content.text.strip() and _count_letters(source) <= shown
+    return content if is_complete else StyledText(source)
+
+
+def _count_letters(text: str) -> Counter[str]:
+    return Counter(filter(str.isalnum, unescape(unquote(text))))
 
 
 def _join(pieces: Iterable[StyledText], separator: str = "") -> StyledText:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import sys
 from contextlib import closing
 
 import click
@@ -17,17 +16,13 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secrets import MIN_DISTINCT_CHARS
 from peer.home.storage.paths import expand_user_path
-from peer.home.validation import check_utf8
 from peer.interfaces.cli.commands.agent import group
+from peer.interfaces.cli.confirmation import ask_secret
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.mcp_servers import log_in
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
-from peer.platform.encoding import decode_text
-from peer.platform.terminal import is_terminal
 from soma_protocol.errors import NotFoundError, UsageError
-
-_MAX_FILE_BYTES = 16 * 1024
 
 
 @group.command(
@@ -81,7 +76,7 @@ def secret_command(
         elif not re.fullmatch(SECRET_KEY, key):
             raise UsageError("the key is invalid", "give only its name, such as SHOP_TOKEN")
         elif not delete:
-            value = _read_value(key, file)
+            value = ask_secret(f"Value of {key}", file)
             save_secret(agent, key, value)
             _warn(name, key, value, users)
         elif not delete_secret(agent, key):
@@ -110,26 +105,6 @@ def _change_login(
         raise NotFoundError(f"{agent.name} has no login to {server.name}")
     for key in sorted(keys):
         delete_secret(agent, key)
-
-
-def _read_value(key: str, path: str | None) -> str:
-    if path in (None, "-") and is_terminal(sys.stdin):
-        value = str(click.prompt(f"Value of {key} (not shown)", hide_input=True, err=True))
-    elif path is None:
-        raise UsageError("the secret cannot be asked for", "run this at a terminal, or give --file")
-    else:
-        try:
-            with click.open_file(path, "rb") as file:
-                data = file.read(_MAX_FILE_BYTES + 1)
-        except OSError as error:
-            raise UsageError(f"cannot read {path} ({error.strerror})", "check the path") from error
-        if len(data) > _MAX_FILE_BYTES:
-            raise UsageError(f"the secret exceeds {_MAX_FILE_BYTES >> 10} KiB", "check the path")
-        value = decode_text(data, "replace")
-    check_utf8(value, "the secret")
-    if not value.strip() or re.search("[\0\ufffd]", value):
-        raise UsageError("the secret is empty, or is not text", "give its value as text")
-    return value.strip()
 
 
 def _warn(name: str, key: str, value: str, users: list[str]) -> None:
