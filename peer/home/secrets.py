@@ -169,6 +169,9 @@ class SecretDetector:
         if self._peer is None or not re.search(_WORD, text):
             return
         fragments = [fragment for fragment in self._own_fragments if fragment in text]
+        for token in (each for each in fragments if re.search("[:.]", each)):  # It spans words.
+            for match in re.finditer(re.escape(token), text):
+                yield "a stored token", *match.span()
         for match in re.finditer(_WORD, text):
             is_code = len(match[0]) in (50, 54) and re.fullmatch(_BARE_CODE, match[0])
             if is_code or any(map(match[0].__contains__, fragments)):

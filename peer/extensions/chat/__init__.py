@@ -21,6 +21,8 @@ Modules:
     commands            The chat's commands.
     operation_commands  Those that are derived from operations.
     notifier_exchange   Sharing the targets between the user's machines.
+    pairing             Connecting a bot to its owner, for `connect_command`.
+    election            Choosing the machine that reads a bot.
 
 A tick never sends, so a slow server delays neither ticks nor mail. Other extensions take part
 through action items, operations and `peer.interfaces.chat`.
@@ -49,7 +51,7 @@ class Extension(Manifest):
     }
     commands = {
         "config test-notification": "command:command",
-        "config connect": "bots.command:command",
+        "config connect": "connect_command:command",
     }
     jobs = {"ended": "jobs:ENDED"}
     hooks = {

@@ -14,11 +14,11 @@ from functools import partial
 from peer.bus.health.crash_log import log_crash
 from peer.extensions.chat.bots.accounts import open_bot
 from peer.extensions.chat.bots.base import Event, SendError
-from peer.extensions.chat.bots.election import list_accounts_to_read
 from peer.extensions.chat.buttons import handle_press
 from peer.extensions.chat.commands import handle_message
 from peer.extensions.chat.delivery import end_backoff, open_detector
 from peer.extensions.chat.drafts import SENT, send_draft
+from peer.extensions.chat.election import list_accounts_to_read
 from peer.extensions.chat.formatting import format_reply
 from peer.extensions.chat.notifier_exchange import identify_target
 from peer.extensions.chat.progress import Chat, Outcome

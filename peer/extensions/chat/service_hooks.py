@@ -25,14 +25,14 @@ class ChatServiceHooks(ServiceHooks):
     def apply_setting(
         self, open_peer: Callable[[], LocalPeer], name: str, value: str
     ) -> Iterator[str]:
-        if not name.startswith(("notify.", "telegram.")):
+        if not name.startswith(("notify.", "telegram.", "discord.")):
             return
         from peer.extensions.chat.notifier_exchange import forget_removed_targets, share_targets
         from peer.home.environment import record_user_environment
 
         peer = open_peer()
         # Ticks will now start work from the chat, and a scheduler lacks the user's PATH.
-        if name == "telegram.chat":
+        if name in ("telegram.chat", "discord.user"):
             record_user_environment(peer)
         share_targets(peer)
         forget_removed_targets(peer)

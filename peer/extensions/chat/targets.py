@@ -17,8 +17,8 @@ from urllib.parse import unquote_to_bytes, urlsplit
 
 from peer.extensions.chat.bots.accounts import list_accounts, open_bot
 from peer.extensions.chat.bots.base import SendError
-from peer.extensions.chat.bots.election import drop_superseded
 from peer.extensions.chat.delivery import Channel, Request, suggest_reading
+from peer.extensions.chat.election import drop_superseded
 from peer.extensions.chat.formatting import format_notification
 from peer.extensions.chat.notifier_exchange import identify_target, load_states
 from peer.extensions.chat.settings import NOTIFY

@@ -6,8 +6,6 @@ Modules:
     markup      Markdown as text with styles, which each service renders in its own way.
     telegram    Telegram, through its Bot API.
     discord     Discord, through discord.py, with its escapes in `discord_markup`.
-    pairing     Connecting a bot to its owner, for `command`.
-    election    Choosing the machine that reads a bot.
 
 Each service passes `tests/extensions/chat/bots/test_contract.py`.
 """

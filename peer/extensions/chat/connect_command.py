@@ -10,8 +10,8 @@ import click
 
 from peer.agents.status import list_agents
 from peer.extensions.chat.bots.accounts import load_bot_class
-from peer.extensions.chat.bots.election import list_shared_accounts
-from peer.extensions.chat.bots.pairing import CODE_LIFETIME_MINUTES, pair_bot, remove_bot
+from peer.extensions.chat.election import list_shared_accounts
+from peer.extensions.chat.pairing import CODE_LIFETIME_MINUTES, pair_bot, remove_bot
 from peer.extensions.chat.settings import get_bot_settings
 from peer.extensions.chat.wire import Service
 from peer.home.caller import require_user

@@ -11,18 +11,19 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.chat.bots import command, pairing
+from peer.extensions.chat import connect_command, pairing
 from peer.extensions.chat.bots.accounts import list_accounts, open_bot
 from peer.extensions.chat.bots.base import SendError
-from peer.extensions.chat.bots.election import list_accounts_to_read, list_shared_accounts
 from peer.extensions.chat.delivery import open_detector
+from peer.extensions.chat.election import list_accounts_to_read, list_shared_accounts
+from peer.home.agent_programs import PROGRAM_MARKERS
 from soma_protocol.records import replace
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.bots.discord import DiscordServer
 from tests.support.bots.server import LocalServer
 from tests.support.bots.telegram import TelegramServer
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.costly
 
 
 @pytest.fixture(params=[TelegramServer, DiscordServer])
@@ -37,7 +38,7 @@ def phone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
         server.type("Before")
         server.type(f"/start {code}")
 
-    monkeypatch.setattr(command, "_show_instructions", send_code)
+    monkeypatch.setattr(connect_command, "_show_instructions", send_code)
     monkeypatch.setattr(pairing, "_POLL_INTERVAL_MS", 10)
     monkeypatch.setattr("peer.home.environment.start_user_process", refuse_process)
     with request.param() as server:
@@ -134,8 +135,8 @@ def test_a_refused_or_expired_pairing_changes_nothing(
 ) -> None:
     """NOTIFY-30."""
     service = phone.account.service
-    connect(laptop, phone, env={"CLAUDECODE": "1"}, code=6)
-    laptop("config", "connect", service, "--remove", env={"CLAUDECODE": "1"}, code=6)
+    connect(laptop, phone, env={min(PROGRAM_MARKERS): "1"}, code=6)
+    laptop("config", "connect", service, "--remove", env={min(PROGRAM_MARKERS): "1"}, code=6)
     connect(laptop, phone, phone.account.token, code=2)
     connect(laptop, phone, token="two words", code=2)
     connect(laptop, phone, token=f"{phone.account.token}x", code=1)

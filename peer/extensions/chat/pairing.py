@@ -19,8 +19,8 @@ from peer.extensions.chat.bots.base import (
     PrivateMessage,
     SendError,
 )
-from peer.extensions.chat.bots.election import list_shared_accounts
 from peer.extensions.chat.commands import list_menu
+from peer.extensions.chat.election import list_shared_accounts
 from peer.extensions.chat.notifier_exchange import share_targets
 from peer.extensions.chat.settings import USER_SETTINGS, get_bot_settings
 from peer.extensions.chat.wire import BotAccount, Service
