@@ -20,6 +20,7 @@
     turn        `Turn`, the tools with which a turn acts.
     hosting     Add an agent to a machine, change it and remove it.
     status      An agent's state and its past turns, for its owner.
+    requests    The tree of messages, turns and calls that one request has led to.
     moving      Continue an agent from its copy on another machine.
 
 Each imports only those before it.

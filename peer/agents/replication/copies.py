@@ -25,7 +25,7 @@ from soma_protocol.records import record, replace
 
 COPIES_LOCK = "copies.lock"  # In an identity directory. Held while its peer sends or receives.
 _COPIES_FOLDER = "copies"
-_MALFORMED_ROW_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+MALFORMED_ROW_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
 @record(kw_only=True)
@@ -121,7 +121,7 @@ def view_copy(host: LocalPeer, copy: AgentCopy) -> Iterator[LocalPeer]:
         identity = replace(host.identity, name=copy.name, key=copy.key)
         try:
             yield replace(host, identity=identity, home=home, folder=None, cached_blobs=None)
-        except _MALFORMED_ROW_ERRORS as error:
+        except MALFORMED_ROW_ERRORS as error:
             raise HomeError(
                 f"this machine's copy of {copy.name} is malformed",
                 f"run `peer doctor` on {copy.machine}, or revoke that machine if it was stolen",

@@ -13,7 +13,7 @@ from peer.agents.turns.store import Cause
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import TypedRow
+from peer.home.text import Row, TypedRow
 
 if TYPE_CHECKING:
     from peer.knowledge.insights.team_work import AnnouncedWork
@@ -86,6 +86,10 @@ class TurnHooks:
     def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:
         """Return the micro-USD that others have spent from the agent's budget since a time."""
         return 0
+
+    def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
+        """Return fields of the `Span` for some `awaited_work`, or None if a machine lacks it."""
+        return None
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Act in a turn's process after the turn has ended."""

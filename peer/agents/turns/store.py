@@ -167,6 +167,11 @@ class TurnStore(Store):
         )
         return [Cause(*row) for row in rows]
 
+    def list_journal_causes(self, journal_id: int) -> list[Cause]:
+        """Return the requests and outcomes of a journal in any state, oldest first."""
+        rows = self._db.read(f"{_SELECT_CAUSE} WHERE journal_id = ? ORDER BY row_id", journal_id)
+        return [Cause(*row) for row in rows]
+
     def count_open_questions(self) -> int:
         """Count the questions to the agent that it has not settled."""
         return self._db.read_int(

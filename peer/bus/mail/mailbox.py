@@ -162,10 +162,15 @@ class Mailbox:
             for message, level in ordered
         ]
 
-    def list_conversations(self, before: int | None, limit: int) -> list[Message]:
-        """Return the latest message of each thread, with its `unread` and `participants`."""
+    def list_conversations(
+        self, before: int | None, limit: int, excluded: list[str]
+    ) -> list[Message]:
+        """Return the latest message of each thread, with its `unread` and `participants`.
+
+        Mail from and to the `excluded` addresses is left out.
+        """
         threads: dict[str, list[StoredMessage]] = {}
-        for message in self.home.messages.list_latest(_MAX_SCANNED_MESSAGES, before):
+        for message in self.home.messages.list_latest(_MAX_SCANNED_MESSAGES, before, excluded):
             threads.setdefault(message.thread, []).append(message)
         conversations = []
         for messages in list(threads.values())[:limit]:

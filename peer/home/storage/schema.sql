@@ -540,6 +540,7 @@ CREATE TABLE turn (
     changes         TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX turn_started ON turn (started_at);
+CREATE INDEX turn_journal ON turn (journal_id);
 
 CREATE TABLE turn_cause (
     row_id           INTEGER PRIMARY KEY,
@@ -574,6 +575,10 @@ CREATE TABLE journal_entry (
     result       TEXT
 );
 CREATE INDEX journal_entry_journal ON journal_entry (journal_id);
+-- These find the turn that has sent an item, alone or with others.
+CREATE INDEX journal_entry_item ON journal_entry (result) WHERE kind IN ('item', 'notice');
+CREATE INDEX journal_entry_items ON journal_entry (journal_id, result)
+    WHERE kind IN ('item', 'notice') AND instr(result, ' ');
 
 -- The changing calls of an agent. `peer.agents.connections.store` describes the columns.
 CREATE TABLE call (

@@ -9,7 +9,13 @@ from __future__ import annotations
 from peer.bus.mail.send import Sent
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import stewards
-from peer.interfaces.web.models import Form, FormHandler, FormResult, require_form_text
+from peer.interfaces.web.models import (
+    Form,
+    FormHandler,
+    FormResult,
+    choose_next_path,
+    require_form_text,
+)
 from peer.knowledge.insights.curation import editing
 from peer.trust.approvals.decisions import decide, find_approval
 from peer.trust.approvals.kinds import ID_CHARS, REMOTE_KIND
@@ -51,6 +57,7 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
     """
     if decision not in ("approve", "deny"):
         raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
+    next_path = choose_next_path(form.get("next", ""), "/")
     if len(id) == ID_CHARS:  # A request to a steward has the longer ID of its item.
         approve = decision == "approve"
         request = find_approval(peer.local, id)
@@ -61,11 +68,11 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
         outcome = f"The request is {decided.state}."
         if decided.kind == REMOTE_KIND:
             outcome = f"Your decision is sent, and takes effect when {decided.sender} receives it."
-        return FormResult("/", outcome, command + (" --always" if always else ""))
+        return FormResult(next_path, outcome, command + (" --always" if always else ""))
     options = [f"--reason={form['text']}"] if form.get("text") else []
     words = ["steward", decision, *options, "--", id]
     output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))
-    return FormResult("/", f"{output}.", f"peer steward {decision} {id[:8]}")
+    return FormResult(next_path, f"{output}.", f"peer steward {decision} {id[:8]}")
 
 
 def describe_sent(subject: str, sent: Sent) -> str:

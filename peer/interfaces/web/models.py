@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from peer.bus.mail.attachments import AttachmentSource
 from peer.home.extension_points import ExtensionPoint
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from soma_protocol.errors import UsageError
 
 Form = Mapping[str, str]
+_LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.-]*", re.ASCII)
+
+
+class UploadForm(dict[str, str]):
+    """A form's text fields, with its `files`, which can be read until its handler returns."""
+
+    files: Sequence[AttachmentSource] = ()
 
 
 class FormResult(NamedTuple):
@@ -71,6 +80,7 @@ class Pages(NamedTuple):
     Attributes:
         folder: The directory that has its `templates` and its `static` files, if any.
         menu: The path and label of its entries in the navigation.
+        uploads: The handlers that take an `UploadForm`.
         filters: Its filters for templates.
         parts: The templates that it adds to other templates, by the name of the place.
         revisions: Functions that change a page before it is rendered, by the page's template.
@@ -84,6 +94,7 @@ class Pages(NamedTuple):
     menu: tuple[tuple[str, str], ...] = ()
     pages: Mapping[str, PageBuilder] = {}
     forms: Mapping[str, FormHandler] = {}
+    uploads: Mapping[str, FormHandler] = {}
     files: Mapping[str, FileHandler] = {}
     filters: Mapping[str, Callable[..., object]] = {}
     parts: Mapping[str, str] = {}
@@ -94,6 +105,11 @@ class Pages(NamedTuple):
 
 
 PAGES = ExtensionPoint[Pages]("pages")
+
+
+def choose_next_path(path: str, default: str) -> str:
+    """Return the path that a form asks to show next, unless it could lead to another site."""
+    return path if _LOCAL_PATH.fullmatch(path) else default
 
 
 def require_form_text(form: Form) -> str:

@@ -17,12 +17,11 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.operation import IdLine, Operation, list_operations
 from peer.interfaces.web import stewards
-from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
+from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, choose_next_path
 from peer.platform.shell import join_command
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 
-_LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.-]*", re.ASCII)
 _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
 
 
@@ -63,7 +62,7 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
     first_id = next((line for line in lines if isinstance(line, IdLine)), "")
     next_path = form.get("next", "").replace("{id}", first_id)
     return FormResult(
-        next_path if _LOCAL_PATH.fullmatch(next_path) else "/run",
+        choose_next_path(next_path, "/run"),
         "\n".join(unstyle(line) for line in lines if not isinstance(line, IdLine)),
         join_command(["peer", *_list_words(operation, arguments, is_abridged=True)]),
     )

@@ -12,15 +12,21 @@ from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from peer.agents.requests.models import format_elapsed
+from peer.agents.requests.records import list_own_agents
+from peer.agents.requests.store import RequestStore
 from peer.bus.mail.mailbox import Mailbox
 from peer.home.clock import SystemEntropy
 from peer.home.text import format_count, format_usd
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.formatting.output import format_size
 from peer.interfaces.operation import find_operation
 from peer.interfaces.views.action_items import list_action_items
+from peer.interfaces.views.approvals import suggest_decision
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web import (
     actions,
+    agent,
     charts,
     filters,
     graphs,
@@ -28,6 +34,7 @@ from peer.interfaces.web import (
     messages,
     network,
     operation_forms,
+    requests,
     spending,
     team,
 )
@@ -49,7 +56,10 @@ _CORE_PAGES = Pages(
     folder=os.path.dirname(__file__),
     pages={
         "/": team.build_team_page,
-        "/agents/{name}": team.build_agent_page,
+        "/agents/{name}": agent.build_agent_page,
+        "/agents/{name}/undo/{turn}": agent.build_undo_page,
+        "/requests": requests.build_requests_page,
+        "/requests/{id}": requests.build_request_page,
         "/messages": messages.build_messages_page,
         "/messages/new": messages.build_compose_page,
         "/messages/{id}": messages.build_messages_page,
@@ -60,7 +70,13 @@ _CORE_PAGES = Pages(
         "/spending": spending.build_usage_page,
         "/run": operation_forms.build_commands_page,
     },
-    forms={"/run/{path:path}": operation_forms.submit_form, **actions.FORM_ROUTES},
+    forms={
+        "/run/{path:path}": operation_forms.submit_form,
+        "/agents/{name}/undo/{turn}": agent.submit_undo,
+        **actions.FORM_ROUTES,
+    },
+    uploads={"/agents/{name}/send": agent.send_message},
+    files={"/files/{id}/{number}/{name}": requests.read_file},
     text_fields=("text", "reason"),
 )
 
@@ -125,17 +141,22 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
     if action_items is None:
         refresh_views(peer.local)
         action_items = list_action_items(peer.local)
+    agents = list(map(peer.local.full_address, list_own_agents(peer.local)))
+    from_agents = peer.home[RequestStore].count_unread(agents)
     template = _load_templates().get_template(page.template)
     return template.render(
         page.values,
         title=page.title,
         menu_item=page.menu_item,
-        menu=_build_menu(),
+        menu=_build_menu(has_agents=bool(agents)),
         form_result=form_result,
         cluster=peer.identity.cluster,
         peer_name=peer.name,
-        unread=peer.home.messages.count_inbox(),
-        action_count=sum(item.needs_user for item in action_items),
+        counts={
+            "Team": sum(item.needs_user for item in action_items),
+            "Requests": from_agents,
+            "Messages": peer.home.messages.count_inbox() - from_agents,
+        },
         time_tag=partial(filters.render_time, now_ms),
         keys=_get_member_keys(peer),
     )
@@ -154,6 +175,7 @@ def _load_templates() -> Environment:
     environment.globals.update(
         parts=_list_templates,
         get_operation=find_operation,
+        suggest_decision=suggest_decision,
         box_height=graphs.BOX_HEIGHT,
         identicon=charts.draw_identicon,
         progress_bar=charts.draw_progress_bar,
@@ -164,6 +186,8 @@ def _load_templates() -> Environment:
         markdown=render_markdown,
         counted=partial(format_count, group_digits=True),
         usd=format_usd,
+        elapsed=format_elapsed,
+        size=format_size,
         fingerprint=format_key_fingerprint,
     )
     for page_set in list_page_sets():
@@ -175,9 +199,10 @@ def _list_templates(place: str) -> list[str]:
     return [page_set.parts[place] for page_set in list_page_sets() if place in page_set.parts]
 
 
-def _build_menu() -> list[tuple[str, str]]:
+def _build_menu(*, has_agents: bool) -> list[tuple[str, str]]:
     return [
         ("/", "Team"),
+        *([("/requests", "Requests")] if has_agents else []),
         ("/messages", "Messages"),
         *(entry for page_set in list_page_sets() for entry in page_set.menu),
         ("/knowledge", "Knowledge"),

@@ -4,7 +4,8 @@ It listens only on the loopback interface. The host, origin and credential are c
 data is read, and every response forbids third-party scripts and framing. The only credential is a
 session cookie. These checks also cover every route that an extension adds.
 
-A GET only sets read markers and records what the user has been shown. Each request opens its
+A GET only sets read markers, records what the user has been shown, and plans an undo.
+Each request opens its
 own `Peer` in the thread that serves it. Forms are idempotent: each has an id and is executed only
 once. Pages are built in `pages`, and forms are handled in `actions`. An open event stream also
 keeps the peer in sync; see `sync`.
@@ -25,6 +26,7 @@ from urllib.parse import parse_qsl, urlencode
 import uvicorn
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
+from starlette.datastructures import UploadFile
 from starlette.requests import Request
 from starlette.responses import (
     FileResponse,
@@ -38,6 +40,7 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.agents.replication.copies import list_copy_folders
+from peer.bus.mail.attachments import AttachmentSource, format_file_name
 from peer.home.agent_facts import list_agent_folders
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage import open_home_in
@@ -46,11 +49,13 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import auth, pages
 from peer.interfaces.web.models import (
     FileHandler,
+    Form,
     FormHandler,
     FormResult,
     PageBuilder,
     PageRequest,
     Pages,
+    UploadForm,
 )
 from peer.interfaces.web.sync import DashboardSync
 from peer.platform.web import allow_port_reuse
@@ -59,6 +64,8 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, So
 
 ADDRESS = "127.0.0.1"
 MAX_BODY_BYTES = 1 << 20
+MAX_UPLOAD_BYTES = 256 << 20
+_UPLOAD_TOO_LARGE = PlainTextResponse("The files exceed 256 MiB; go back and send fewer", 413)
 _MAX_REMEMBERED_FORMS = 1_000
 _BODY_TOO_LARGE = PlainTextResponse("The request body is too large", 413)
 _REPLACED = PlainTextResponse(
@@ -221,6 +228,8 @@ def _list_routes(dashboard: Dashboard, page_set: Pages) -> Iterator[Route]:
         yield Route(path, partial(_handle_file, dashboard, read), methods=["GET"])
     for path, submit in page_set.forms.items():
         yield Route(path, partial(_handle_form, dashboard, submit), methods=["POST"])
+    for path, submit in page_set.uploads.items():
+        yield Route(path, partial(_handle_upload, dashboard, submit), methods=["POST"])
 
 
 async def _handle_login(dashboard: Dashboard, request: Request) -> Response:
@@ -305,6 +314,32 @@ async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Requ
     if data is None:
         return _BODY_TOO_LARGE
     form = dict(parse_qsl(data.decode(errors="replace"), keep_blank_values=True))
+    return await _submit(dashboard, handler, request, form)
+
+
+async def _handle_upload(dashboard: Dashboard, handler: FormHandler, request: Request) -> Response:
+    size = request.headers.get("content-length", "")
+    is_bounded = size.isdecimal() and "transfer-encoding" not in request.headers
+    if not is_bounded or int(size) > MAX_UPLOAD_BYTES:
+        return _UPLOAD_TOO_LARGE
+    async with request.form(max_part_size=MAX_BODY_BYTES) as fields:
+        form = UploadForm({name: text for name, text in fields.items() if isinstance(text, str)})
+        form.files = [
+            AttachmentSource(format_file_name(file.filename), partial(_read_upload, file))
+            for _, file in fields.multi_items()
+            if isinstance(file, UploadFile) and file.filename
+        ]
+        return await _submit(dashboard, handler, request, form)
+
+
+def _read_upload(upload: UploadFile) -> Iterator[bytes]:
+    upload.file.seek(0)
+    yield from iter(partial(upload.file.read, MAX_BODY_BYTES), b"")
+
+
+async def _submit(
+    dashboard: Dashboard, handler: FormHandler, request: Request, form: Form
+) -> Response:
     form_id = form.get("form") or dashboard.entropy.random_bytes(8).hex()
 
     def respond() -> Response:

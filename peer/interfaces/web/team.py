@@ -1,37 +1,34 @@
-"""The dashboard's opening page, and the page of one agent.
+"""The dashboard's opening page.
 
-Both start from `build_status`, so that they agree with `peer status`. Only the summaries of turns
-and the conversations are added. They come from the databases of this machine's agents, and from its
-copies of the others.
+It starts from `build_status`, so that it agrees with `peer status`. Only the last turns, the
+requests and the user's mail are added, from this machine's agents and its copies of the others.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.agents.status import AgentSummary, TurnSummary, list_agent_turns, open_agent_records
-from peer.bus.mail.mailbox import Mailbox
+from peer.agents.status import AgentSummary, list_agent_turns, open_agent_records
 from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
-from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
-from peer.interfaces.web.messages import describe_conversation
+from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
+from peer.interfaces.web.requests import describe_requests
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
 from soma_protocol import DAY_MS
-from soma_protocol.errors import HomeError, NotFoundError
+from soma_protocol.errors import HomeError
 
 MAX_CONVERSATIONS = 6
-MAX_TURNS = 20
+MAX_REQUESTS = 6
 MAX_WARNINGS = 5
 
 
@@ -44,46 +41,24 @@ class ItemLink(NamedTuple):
 
 
 def _describe_team(peer: Peer, status: Status) -> Row:
-    """Return the `agents`, `conversations`, `goals`, `values` and `daily_cost`."""
-    conversations = [
-        describe_conversation(message)
-        for message in open_mailbox(peer).list_conversations(None, MAX_CONVERSATIONS)
-    ]
-    agents = []
-    for agent in status.agents:
-        turns, agent_conversations = _read_agent(peer, agent, 1)
-        conversations += agent_conversations
-        agents.append(_describe_agent(peer, status, agent, turns))
-    # Both parties hold a conversation. The first copy is the user's own, which allows a reply.
-    by_thread = {row["thread"]: row for row in reversed(conversations)}
-    newest = sorted(by_thread.values(), key=lambda row: row["at"], reverse=True)
+    """Return the `agents`, the `listing` of requests, `conversations`, the charter and the cost."""
+    agents = [describe_agent(peer, status, agent) for agent in status.agents]
     return {
         "agents": sorted(agents, key=lambda row: not row["obstacle"]),
-        "conversations": newest[:MAX_CONVERSATIONS],
+        "conversations": list_conversations(peer, None, MAX_CONVERSATIONS),
+        "listing": describe_requests(peer, MAX_REQUESTS),
         "goals": [goal.to_json() for goal in status.goals],
         "values": list_values(get_authorization(peer.local).policy.charters),
         "daily_cost": sum(agent.daily_cost for agent in status.agents),
     }
 
 
-def _read_agent(
-    peer: Peer, agent: AgentSummary, max_turns: int
-) -> tuple[list[TurnSummary], list[Row]]:
-    """Return an agent's latest turns and conversations, newest first, if this home has them."""
+def describe_agent(peer: Peer, status: Status, agent: AgentSummary) -> Row:
+    """Return an agent's JSON with its `heartbeat`, its `obstacle` and its `last_turn`."""
+    turns = []
     # One unreadable copy must not hide the other agents. `peer agent log` reports it.
     with suppress(HomeError), open_agent_records(peer.local, agent.name) as local:
-        if local is None:
-            return [], []
-        messages = Mailbox(local.home, local.identity).list_conversations(None, MAX_CONVERSATIONS)
-        conversations = [describe_conversation(message, agent.name) for message in messages]
-        return list_agent_turns(local, max_turns)[::-1], conversations
-    return [], []
-
-
-def _describe_agent(
-    peer: Peer, status: Status, agent: AgentSummary, turns: Sequence[TurnSummary]
-) -> Row:
-    """Return an agent's JSON with its `heartbeat`, its `obstacle` and its `last_turn`."""
+        turns = list_agent_turns(local, 1) if local else []
     neighbour = next((entry for entry in status.neighbours if entry.name == agent.name), None)
     now_ms = peer.local.clock.wall_ms()
     return agent.to_json() | {
@@ -94,7 +69,7 @@ def _describe_agent(
 
 
 def build_team_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the opening page: problems, action items, agents, conversations and the charter."""
+    """Build the opening page: problems, action items, agents, requests and the charter."""
     status = build_status(peer.local)
     problems = _list_headline_problems(status)
     items = status.action_items
@@ -155,24 +130,3 @@ def _list_headline_problems(status: Status) -> list[str]:
     elif silent:
         problems.append(f"{format_count(len(silent), 'peer')} are not responding.")
     return problems
-
-
-def build_agent_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of one agent, with its turns, its conversations and a form to write to it.
-
-    Raises:
-        NotFoundError: The user has no agent with that name.
-    """
-    status = build_status(peer.local)
-    name = request.path["name"]
-    agent = next((agent for agent in status.agents if agent.name == name), None)
-    if agent is None:
-        raise NotFoundError(f"you have no agent named {name}", "list them with `peer agent list`")
-    turns, conversations = _read_agent(peer, agent, MAX_TURNS + 1)
-    values = {
-        "agent": _describe_agent(peer, status, agent, turns),
-        "turns": turns[:MAX_TURNS],
-        "has_older_turns": len(turns) > MAX_TURNS,
-        "conversations": conversations,
-    }
-    return Page("agent.html", "Team", name, values)

@@ -241,11 +241,20 @@ class MessageStore(Store):
             max_items,
         )
 
-    def list_latest(self, max_items: int, before: int | None = None) -> list[StoredMessage]:
-        """Return inbox and sent messages together, newest first, optionally before a row id."""
+    def list_latest(
+        self, max_items: int, before: int | None, excluded: Sequence[str]
+    ) -> list[StoredMessage]:
+        """Return inbox and sent messages together, newest first, optionally before a row id.
+
+        Mail from and to the `excluded` addresses is left out.
+        """
+        places = make_placeholders(excluded)
         return self._select_visible(
-            f"(({IN_INBOX_SQL}) OR (item.is_local = 1 AND item.auto = 0"
+            f"item.author NOT IN ({places}) AND item.audience NOT IN ({places})"
+            f" AND (({IN_INBOX_SQL}) OR (item.is_local = 1 AND item.auto = 0"
             " AND item.audience <> 'all')) AND item.row_id < ? ORDER BY item.row_id DESC LIMIT ?",
+            *excluded,
+            *excluded,
             2**62 if before is None else before,
             max_items,
         )

@@ -1,19 +1,23 @@
-"""`peer message trace`: show how far sent messages have got."""
+"""`peer message trace`: show how far messages have got, and what they have led to."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from peer.bus.mail.message import Message
+from peer.home.caller import get_agent_name
+from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, format_minute, truncate
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id
+from peer.trust.governance.home_peers import has_agents
 from peer.trust.policy import is_hidden_from_caller
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import NotFoundError, ShareError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -34,7 +38,10 @@ _EVENT_LABELS = {
     examples=["peer message trace", "peer message trace k3vab2c7"],
 )
 def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message]]:
-    """Show a message's delivery history, or list the pending ones.
+    """Show a message's delivery and its request, or list pending ones.
+
+    If agents have a part in it, the whole request is shown as a tree: who asked whom, and each turn
+    with its calls, changed files, time and cost. The ID of any of its messages leads to that tree.
 
     If an agent session received the message, the history says whether the session was woken, or why
     not, and whether the message was read.
@@ -46,13 +53,49 @@ def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message
     if id is None:
         messages = reading.list_outbox(peer)
         return Result(messages, _format_outbox(messages, peer.name))
-    warnings = []
+    is_user_with_agents = not get_agent_name(peer.caller) and has_agents(peer.local)
+    if not is_user_with_agents:
+        history, warnings = _trace_delivery(peer, id)
+        return Result(history, _format_trace(history), warnings)
+    from peer.agents.replication.receive import refresh_copies
+    from peer.agents.requests.tree import trace_request
+    from peer.interfaces.formatting.requests import format_request
+
+    refresh_copies(peer.local)
     try:
-        history = trace_message(peer, id, check_share=True)
+        history, warnings = _trace_delivery(peer, id)
+    except NotFoundError:
+        if (recorded := _trace_agent_message(peer.local, id)) is None:
+            raise
+        history, warnings = recorded, []
+    request = trace_request(peer.local, history.id)
+    if request is None:
+        return Result(history, _format_trace(history), warnings)
+    lines = [*_format_trace(history), "", *format_request(request)]
+    return Result(history, lines, warnings, json=history.to_json() | {"request": request.to_json()})
+
+
+def _trace_delivery(peer: PeerHandle, id: str) -> tuple[Trace, list[str]]:
+    try:
+        return trace_message(peer, id, check_share=True), []
     except ShareError as error:
-        history = trace_message(peer, id)
-        warnings.append(f"this history is as of the last sync: {error}")
-    return Result(history, _format_trace(history), warnings)
+        return trace_message(peer, id), [f"this history is as of the last sync: {error}"]
+
+
+def _trace_agent_message(host: LocalPeer, id: str) -> Trace | None:
+    """Return the history of a message that only the user's agents have, or None."""
+    from peer.agents.requests.records import TeamRecords
+    from peer.bus.mail.trace import build_trace
+
+    def read(agent: LocalPeer) -> Trace | None:
+        with suppress(NotFoundError):
+            return build_trace(agent.home, agent.identity, agent.home.messages.get(id))
+        return None
+
+    with closing(TeamRecords(host)) as records:
+        mail = records.find_mail(id)
+        names = (mail.message.to, *records.agents) if mail else ()
+        return next(filter(None, (records.read(name, read) for name in names)), None)
 
 
 def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Trace:

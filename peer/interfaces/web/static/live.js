@@ -8,10 +8,22 @@ const withoutFormIds = (part) => part.outerHTML.replace(/name="form" value="\w+"
 // A part with a version changes only with it.
 const describe = (part) => part.dataset.version ?? withoutFormIds(part);
 
-// Never replace a part that the user is typing in or has expanded.
+// Never replace a part that the user is typing in or has expanded. The state of a kept
+// <details> is carried over instead.
 const isInUse = (part) =>
-  part.contains(document.activeElement) || part.querySelector("details[open]") ||
+  (part.contains(document.activeElement) && !document.activeElement.matches("[data-kept] > summary, #chat a")) ||
+  part.querySelector("details[open]:not([data-kept])") ||
   [...part.querySelectorAll("input, textarea")].some((field) => field.value !== field.defaultValue);
+
+function update(old, part) {
+  for (const details of part.querySelectorAll("[data-kept]")) {
+    details.open = (document.getElementById(details.id) ?? details).open;
+  }
+  if (describe(old) === describe(part)) return;
+  const focused = old.querySelector("[data-kept]:focus-within");
+  old.replaceWith(part);
+  if (focused) document.getElementById(focused.id)?.firstElementChild.focus({ preventScroll: true });
+}
 
 async function refresh() {
   if (isRefreshing) { isRefreshQueued = true; return; }
@@ -23,7 +35,7 @@ async function refresh() {
       document.title = page.title;
       for (const part of page.querySelectorAll("[data-live]")) {
         const old = document.getElementById(part.id);
-        if (old && !isInUse(old) && describe(old) !== describe(part)) old.replaceWith(part);
+        if (old && !isInUse(old)) update(old, part);
       }
       document.dispatchEvent(new CustomEvent("refreshed", { detail: page }));
     }
@@ -45,6 +57,20 @@ function listen() {
   stream.onopen = () => showSyncProblem("");
   stream.onerror = () => showSyncProblem("the dashboard has stopped, or you have logged out; run “peer web”");
   stream.addEventListener("sync", (event) => showSyncProblem(event.data));
+}
+
+// A draft outlasts the page's other forms and links, such as an approval.
+for (const field of document.querySelectorAll("[data-draft]")) {
+  const key = "draft:" + location.pathname;
+  field.value ||= sessionStorage.getItem(key) ?? "";
+  field.addEventListener("input", () => sessionStorage.setItem(key, field.value));
+  field.form.addEventListener("submit", () => sessionStorage.removeItem(key));
+  field.addEventListener("keydown", (event) => {
+    if (event.key !== "Enter" || event.shiftKey || event.isComposing || matchMedia("(pointer: coarse)").matches) return;
+    event.preventDefault();
+    if (field.value.trim()) field.form.requestSubmit();
+  });
+  if (location.hash === "#sent") field.focus();
 }
 
 document.addEventListener("visibilitychange", listen);

@@ -1,0 +1,103 @@
+"""The trace of a request: a tree of spans, with totals."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.home.text import JsonModel, format_count, format_duration, format_usd
+from soma_protocol.records import record
+
+NEEDS_OWNER = "needs you"
+
+
+@record(kw_only=True)
+class Span(JsonModel):
+    """One step of a request. All of its texts are untrusted.
+
+    Attributes:
+        kind: `message`, `turn`, `file`, the kind of a journal entry such as `call`, `tool_call` or
+            `task`, or that of a cause such as `routine`.
+        id: The id of a message or task, the number of a turn, or "".
+        actor: The peer that wrote the message, or else the agent.
+        to: The recipient of a message, or "".
+        title: A short heading, such as `you → clerk`.
+        text: The message, the call, or the turn's summary if no message repeats it.
+        result: The result of an action, or the error of a turn.
+        state: `done`, `running`, `waiting`, `needs you`, `failed` or `cancelled`.
+        remarks: Short facts, such as `approved` or `repeats turn 3`.
+        start_ms: The Unix time by the actor's clock, or None if none is recorded.
+        end_ms: The end of a turn or of the wait for a call. For a message or a routine, the end of
+            all that it has led to.
+        cost: Its own cost in dollars, without that of its children.
+        tokens: Likewise, its tokens.
+        attachments: The names of a message's files.
+        gaps: A sentence for each part below it that this machine cannot show.
+    """
+
+    kind: str
+    id: str = ""
+    actor: str
+    to: str = ""
+    title: str
+    text: str = ""
+    result: str = ""
+    state: str = "done"
+    remarks: tuple[str, ...] = ()
+    start_ms: int | None = None
+    end_ms: int | None = None
+    cost: float = 0.0
+    tokens: int = 0
+    attachments: tuple[str, ...] = ()
+    gaps: tuple[str, ...] = ()
+    children: tuple[Span, ...] = ()
+
+    @property
+    def duration_ms(self) -> int:
+        """The time that it took, or 0."""
+        return max(self.end_ms - self.start_ms, 0) if self.start_ms and self.end_ms else 0
+
+    def walk(self) -> Iterator[Span]:
+        """Yield it and its descendants, each before its children."""
+        yield self
+        for child in self.children:
+            yield from child.walk()
+
+
+@record(kw_only=True)
+class RequestTrace(JsonModel):
+    """A request with all that it has led to. Each turn is counted in exactly one request.
+
+    Attributes:
+        id: The id of its first message, or `AGENT.TURN` if a routine or another event began it.
+        state: As in `Span`, or `unknown` if the work on it is not visible.
+        agents: The agents that have taken turns, in the order of the tree.
+        cost: Of its turns and tasks, in dollars.
+        is_complete: Whether no span has a gap. Otherwise the totals may be too low.
+    """
+
+    id: str
+    state: str
+    agents: tuple[str, ...]
+    duration_ms: int
+    turn_count: int
+    cost: float
+    tokens: int
+    is_complete: bool
+    root: Span
+
+    def format_totals(self) -> str:
+        """Return the turns, the time and any cost as one phrase."""
+        totals = (
+            format_count(self.turn_count, "turn"),
+            format_elapsed(self.duration_ms),
+            format_usd(self.cost) if self.cost else "",
+            "" if self.is_complete else "partly visible",
+        )
+        return " · ".join(filter(None, totals))
+
+
+def format_elapsed(duration_ms: float) -> str:
+    """Format a duration as `0.4 s` or `5 min`, or as "" if it rounds to nothing."""
+    if duration_ms >= 10_000:
+        return format_duration(duration_ms / 1000)
+    return f"{duration_ms / 1000:.1f} s" if duration_ms >= 50 else ""

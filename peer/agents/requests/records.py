@@ -1,0 +1,330 @@
+"""Read the messages and journals of the owner's agents, on this machine and in its copies.
+
+Nothing is marked as read. A copy's rows were written by another machine, so they are converted
+while it is open, and a malformed copy counts as missing.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from typing import NamedTuple, TypeVar
+
+from peer.agents.connections.store import CALL, CallStore, StoredCall
+from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry, JournalStore
+from peer.agents.replication.copies import MALFORMED_ROW_ERRORS, load_description
+from peer.agents.requests.models import NEEDS_OWNER, Span
+from peer.agents.runner import launcher
+from peer.agents.snapshots.changes import load_changes
+from peer.agents.status import open_agent_records
+from peer.agents.turns.causes import is_item_cause
+from peer.agents.turns.hooks import TurnHooks
+from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnStore
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count, format_minute, format_timestamp
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical
+from soma_protocol.errors import HomeError, NotFoundError, RuleError
+from soma_protocol.records import replace
+
+MAX_JOURNAL_TURNS = 100
+_MAX_OPEN_AGENTS = 32  # Each takes three of the 256 files that macOS lets a process open.
+_MAX_TIME_MS = 1 << 45
+_CALL_STATES = {
+    "held": (NEEDS_OWNER, "held for approval"),
+    "unknown": (NEEDS_OWNER, "outcome unknown"),
+    "approved": ("waiting", ""),
+    "sending": ("running", ""),
+    "done": ("done", ""),
+    "failed": ("failed", ""),
+    "denied": ("cancelled", "denied"),
+    "withdrawn": ("cancelled", "withdrawn"),
+}
+_T = TypeVar("_T")
+
+
+class Mail(NamedTuple):
+    """A message, with its Unix time in milliseconds and the `state` of its stored item."""
+
+    message: Message
+    at_ms: int
+    state: str
+
+
+class Journal(NamedTuple):
+    """The turns that serve the same requests.
+
+    Attributes:
+        origin: Its first cause. If that is an item, the span has the kind `message` and only an id.
+        requests: Its causes, apart from outcomes.
+        turns: Their spans, in which each message has only an id.
+    """
+
+    origin: Span
+    requests: Sequence[Cause]
+    turns: Sequence[Span]
+
+
+def list_own_agents(host: LocalPeer) -> list[str]:
+    """Return the names of the agents on all machines of a peer's user. An agent has none."""
+    authorization = get_authorization(host)
+    roster = authorization.roster
+    if roster is None or authorization.get_host(host.name):
+        return []
+    return [
+        member.name
+        for member in roster.members
+        if member.active and member.host
+        if member.host == host.name or roster.have_same_user(host.name, member.host)
+    ]
+
+
+class TeamRecords:
+    """The databases of a host and of its user's agents, opened on demand. It must be closed.
+
+    Attributes:
+        host: The user's peer on this machine.
+        agents: The names of the user's agents.
+    """
+
+    def __init__(self, host: LocalPeer) -> None:
+        self.host = host
+        self.agents = list_own_agents(host)
+        self._stack = ExitStack()
+        self._peers: dict[str, LocalPeer | None] = {}
+        self._unreadable: set[str] = set()
+        self._mail: dict[str, Mail | None] = {}
+        self._journals: dict[tuple[str, int], Journal | None] = {}
+
+    def close(self) -> None:
+        """Close the agents' databases."""
+        self._peers.clear()
+        self._stack.close()
+
+    def read(self, name: str, query: Callable[[LocalPeer], _T]) -> _T | None:
+        """Return the result of a query on a peer's records, or None if they are not here."""
+        if name == self.host.name:
+            return query(self.host)
+        if name not in self.agents or name in self._unreadable:
+            return None
+        peer = None
+        try:
+            if name not in self._peers:
+                if len(self._peers) >= _MAX_OPEN_AGENTS:
+                    self.close()
+                self._peers[name] = self._stack.enter_context(open_agent_records(self.host, name))
+            peer = self._peers[name]
+            return None if peer is None else query(peer)
+        except (HomeError, RuleError):
+            self._unreadable.add(name)
+        except MALFORMED_ROW_ERRORS:
+            if peer is None or peer.folder:
+                raise
+            self._unreadable.add(name)
+        return None
+
+    def find_mail(self, prefix: str, holder: str = "") -> Mail | None:
+        """Return the message whose id has a prefix, or None. `holder` is a likely place.
+
+        Raises:
+            UsageError: The prefix is too short or ambiguous.
+        """
+        if prefix not in self._mail:
+            names = (self.host.name, holder, *self.agents)
+            results = (self.read(name, lambda peer: _load_mail(peer, prefix)) for name in names)
+            self._mail[prefix] = next(filter(None, results), None)
+        return self._mail[prefix]
+
+    def find_cause(self, agent: str, item_id: str, kind: str) -> Cause | None:
+        """Return the cause that an item of some kind is for an agent, or None."""
+
+        def find(peer: LocalPeer) -> Cause | None:
+            store = peer.home[TurnStore]
+            return store.find_cause("message", item_id) or store.find_cause(kind, item_id)
+
+        return self.read(agent, find)
+
+    def find_journal(self, agent: str, journal_id: int) -> Journal | None:
+        """Return one of an agent's journals, or None if this machine has none of its turns."""
+        if (agent, journal_id) not in self._journals:
+            self._journals[agent, journal_id] = self.read(
+                agent, lambda peer: _load_journal(self.host, peer, journal_id)
+            )
+        return self._journals[agent, journal_id]
+
+    def explain_absence(self, agent: str) -> str:
+        """Return why an agent's latest turns may be missing here, or "" if none can be."""
+        if agent not in self.agents:
+            return f"{agent} is not one of your agents, so its turns are not visible."
+        explanation = self.read(agent, _describe_copy)
+        if explanation is None:
+            return f"This machine has no readable copy of {agent}, so its turns are not visible."
+        return explanation
+
+
+def _describe_copy(agent: LocalPeer) -> str:
+    copy = None if agent.folder else load_description(agent.home)
+    if copy is None:
+        return ""
+    time = format_minute(format_timestamp(copy.taken_at))
+    return f"The copy of {agent.name} is from {time} UTC; {copy.machine} may have later steps."
+
+
+def _to_time(value: int) -> int:
+    """Return a time that can be displayed, because another machine can claim any."""
+    return min(max(int(value), 1), _MAX_TIME_MS)
+
+
+def _load_mail(peer: LocalPeer, prefix: str) -> Mail | None:
+    try:
+        stored = peer.home.messages.get(prefix, cancelled=True)
+    except NotFoundError:
+        return None
+    if stored.state == "cancelled":
+        return None
+    message = Mailbox(peer.home, peer.identity).to_message(stored)
+    return Mail(message, _to_time(canonical.decode(stored.data)["at"]), stored.state)
+
+
+def _load_journal(host: LocalPeer, agent: LocalPeer, journal_id: int) -> Journal | None:
+    store = agent.home[TurnStore]
+    turns = store.list_journal_turns(journal_id)
+    if not turns:
+        return None
+    if turns[-1].outcome == "running" and turns[-1] == launcher.find_dead_turn(agent):
+        turns[-1] = turns[-1]._replace(outcome="failed", error=launcher.KILLED)
+    causes = store.list_journal_causes(journal_id)
+    requests = [
+        cause._replace(subject=str(cause.subject), added_at=_to_time(cause.added_at))
+        for cause in causes
+        if cause.parent_turn is None
+    ]
+    calls = {call.entry_id: call for call in agent.home[CallStore].list_in_journal(journal_id)}
+    actions: dict[int, list[Span]] = {}
+    for entry in agent.home[JournalStore].list_entries(journal_id):
+        spans = actions.setdefault(entry.turn_id, [])
+        if entry.kind in (ITEM, NOTICE):
+            spans += (_refer_to(agent, item_id) for item_id in str(entry.result or "").split())
+        elif call := calls.get(entry.id):
+            spans.append(_describe_call(agent, entry, call, turns))
+        else:
+            spans.append(_describe_action(host, agent, entry))
+    spans = [
+        _describe_turn(agent, turn, previous, actions.get(turn.id, ()))
+        for previous, turn in [*zip([None, *turns], turns, strict=False)][-MAX_JOURNAL_TURNS:]
+    ]
+    if spans[0].id != str(journal_id):
+        reason = "are left out" if len(spans) < len(turns) else "have been deleted"
+        spans[0] = replace(spans[0], gaps=(f"The earlier turns {reason}.", *spans[0].gaps))
+    return Journal(_describe_origin(agent, turns[0], requests), requests, spans)
+
+
+def _refer_to(agent: LocalPeer, item_id: str) -> Span:
+    return Span(kind="message", id=item_id, actor=agent.name, title="message")
+
+
+def _describe_origin(agent: LocalPeer, turn: TurnRecord, requests: Sequence[Cause]) -> Span:
+    first = next(iter(json.loads(turn.causes)), {"kind": "event", "id": "", "text": ""})
+    kind, subject = str(first["kind"]), str(first["id"])
+    if is_item_cause(kind):
+        return _refer_to(agent, subject)
+    text = next((cause.text for cause in requests if cause.subject == subject), first["text"])
+    return Span(
+        kind=kind,
+        actor=agent.name,
+        title=f"{kind} {first.get('routine', '')}".strip() + f" → {agent.name}",
+        text=str(text),
+        start_ms=_to_time(turn.started_at),
+    )
+
+
+def _describe_turn(
+    agent: LocalPeer, turn: TurnRecord, previous: TurnRecord | None, actions: Sequence[Span]
+) -> Span:
+    changes = load_changes(turn)
+    files = [
+        Span(
+            kind="file",
+            actor=agent.name,
+            title=f"{file.change.replace('_', ' ')} {file.path}",
+            result=str(file.reason),
+            remarks=("undone",) if changes.is_undone and not file.reason else (),
+        )
+        for file in changes.files
+    ]
+    gaps = [f"Its changes to files are unknown: {changes.error}."] if changes.error else []
+    if changes.file_count > len(files):
+        gaps.append(f"It changed {format_count(changes.file_count - len(files), 'more file')}.")
+    is_live = turn.outcome == "running" and agent.folder
+    return Span(
+        kind="turn",
+        id=str(int(turn.id)),
+        actor=agent.name,
+        title=f"{agent.name}, turn {turn.id}",
+        text=str(turn.summary),
+        result=str(turn.error),
+        state="cancelled" if turn.error == CANCELLED else str(turn.outcome),
+        remarks=tuple(_list_turn_remarks(turn, previous)),
+        start_ms=_to_time(turn.started_at),
+        end_ms=_to_time(agent.clock.wall_ms() if is_live else turn.ended_at or turn.started_at),
+        cost=int(turn.micro_usd) / 1e6,
+        tokens=int(turn.tokens),
+        gaps=tuple(gaps),
+        children=(*actions, *files),
+    )
+
+
+def _list_turn_remarks(turn: TurnRecord, previous: TurnRecord | None) -> Iterator[str]:
+    if previous is None:
+        return
+    if previous.outcome == "failed":
+        yield f"repeats turn {previous.id}"
+    elif turn.is_continuation:
+        yield f"continues turn {previous.id}"
+    else:
+        yield f"repeats turn {turn.journal_id}"
+
+
+def _describe_call(
+    agent: LocalPeer, entry: JournalEntry, call: StoredCall, turns: Sequence[TurnRecord]
+) -> Span:
+    """Return a call's span, which lasts from its hold until the turn that gets its result."""
+    state, remark = _CALL_STATES[call.state]
+    subject = call.get_subject(entry.journal_id)
+    wait = agent.home[TurnStore].find_cause(CALL, subject)
+    end_ms = next((_to_time(turn.started_at) for turn in turns if subject in turn.causes), None)
+    title, _, data = str(entry.text).partition("\n")
+    return Span(
+        kind=CALL,
+        id=str(call.id),
+        actor=agent.name,
+        title=title,
+        text=data,
+        result=str(entry.result or ""),
+        state="failed" if call.is_error else state,
+        remarks=tuple(filter(None, ("approved" if call.is_approved else "", remark))),
+        start_ms=_to_time(wait.added_at) if wait else None,
+        end_ms=end_ms,
+    )
+
+
+def _describe_action(host: LocalPeer, agent: LocalPeer, entry: JournalEntry) -> Span:
+    kind, text, result = str(entry.kind), str(entry.text), str(entry.result or "")
+    span = Span(kind=kind, actor=agent.name, title=kind.replace("_", " "), text=text)
+    if kind == CANCELLATION:
+        return replace(span, title="cancelled by you")
+    if kind in (CALL, "tool_call"):
+        tool, _, arguments = text.partition(" ")
+        remarks = ("no result",) if entry.result is None else ()
+        return replace(span, title=tool, text=arguments, result=result, remarks=remarks)
+    for hooks in list_hooks(TurnHooks):
+        if kind not in hooks.awaited_work:
+            continue
+        if work := hooks.describe_work(host, result):
+            return replace(span, id=result, **work)
+        return replace(span, gaps=(f"This machine does not have this {kind}, nor its cost.",))
+    return span
