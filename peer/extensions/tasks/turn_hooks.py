@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
-from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
+from peer.extensions.tasks.turns.task_records import compute_task_cost, describe_task, list_ended_tasks
 from peer.home.local_peer import LocalPeer
-from peer.home.text import TypedRow
+from peer.home.text import Row, TypedRow
 from peer.home.untrusted import quote_untrusted
 
 if TYPE_CHECKING:
@@ -64,6 +64,10 @@ class TaskTurnHooks(TurnHooks):
     def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:
         """Return the cost of the agent's tasks, which run on its host."""
         return compute_task_cost(peer, since_ms)
+
+    def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
+        """Return the state, times and cost of a task, for the trace of its request."""
+        return describe_task(host, subject)
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Start a worker, because one that the turn had started would have ended with it."""

@@ -163,7 +163,7 @@ def _read_notes(directory: str) -> dict[str, bytes]:
 def _read_copied_notes(folder: str, commit: str) -> dict[str, bytes]:
     with open_store(folder) as store:
         versions = dict(store.list_tree(commit, *MAIN_NOTES))
-        paths = [path for path in MAIN_NOTES if path in versions and versions[path].size]
+        paths = [path for path in MAIN_NOTES if path in versions and versions[path].size_bytes]
         contents = store.read_objects([versions[path].blob for path in paths])
         return {
             path: content[-MAX_NOTES_BYTES - 1 :]

@@ -22,7 +22,8 @@ from peer.home.agent_facts import (
 )
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in
-from soma_protocol.errors import NotFoundError
+from peer.home.text import Row
+from soma_protocol.errors import NotFoundError, UsageError
 
 
 def list_ended_tasks(agent: LocalPeer) -> list[Cause]:
@@ -53,6 +54,24 @@ def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str
         )
     reasons = "adding it was interrupted, it was deleted, or you have moved since"
     return "" if is_being_added else f"does not exist on this machine: {reasons}"
+
+
+def describe_task(host: LocalPeer, task_id: str) -> Row | None:
+    """Return the fields of a task's `Span`, or None if the machine does not have the task."""
+    try:
+        task = host.home[TaskStore].get(task_id)
+    except (NotFoundError, UsageError):
+        return None
+    tokens, micro_usd = host.home[TaskStore].sum_task_usage(task)
+    has_ended = task.state in ("done", "failed", "cancelled")
+    return {
+        "state": task.state if has_ended or task.state == "running" else "waiting",
+        "result": task.result or "",
+        "start_ms": task.added_at,
+        "end_ms": task.since_ms if has_ended else None,
+        "tokens": tokens,
+        "cost": micro_usd / 1e6,
+    }
 
 
 def find_agent_folder(host: LocalPeer, name: str) -> str | None:
