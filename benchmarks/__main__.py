@@ -14,6 +14,7 @@ BENCHMARKS = (
     "commands",
     "copies",
     "daemon",
+    "dashboard",
     "delivery",
     "backlog",
     "attachments",

@@ -38,7 +38,8 @@ TARGETS = (
 
 
 @contextmanager
-def _open_shop() -> Iterator[Shop]:
+def open_shop() -> Iterator[Shop]:
+    """Yield a laptop and a server with one agent, in a temporary directory."""
     with TemporaryDirectory() as base, pytest.MonkeyPatch.context() as patch:
         # The commands run in this process, where `create_laptop` has disabled the schedulers.
         patch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
@@ -117,7 +118,7 @@ def _measure_year(shop: Shop, months: int) -> None:
 
 def run(rounds: int) -> None:
     """Measure one change, and then `rounds` months."""
-    with _open_shop() as shop:
+    with open_shop() as shop:
         _measure_change(shop)
-    with _open_shop() as shop:
+    with open_shop() as shop:
         _measure_year(shop, rounds)

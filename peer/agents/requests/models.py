@@ -10,7 +10,7 @@ from soma_protocol.records import record
 NEEDS_OWNER = "needs you"
 
 
-@record(kw_only=True)
+@record
 class Span(JsonModel):
     """One step of a request. All of its texts are untrusted.
 
@@ -35,10 +35,10 @@ class Span(JsonModel):
     """
 
     kind: str
-    id: str = ""
     actor: str
-    to: str = ""
     title: str
+    id: str = ""
+    to: str = ""
     text: str = ""
     result: str = ""
     state: str = "done"
@@ -63,7 +63,7 @@ class Span(JsonModel):
             yield from child.walk()
 
 
-@record(kw_only=True)
+@record
 class RequestTrace(JsonModel):
     """A request with all that it has led to. Each turn is counted in exactly one request.
 

@@ -12,7 +12,14 @@ from contextlib import ExitStack
 from typing import NamedTuple, TypeVar
 
 from peer.agents.connections.store import CALL, CallStore, StoredCall
-from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry, JournalStore
+from peer.agents.journal.store import (
+    CANCELLATION,
+    ITEM,
+    NOTICE,
+    STEERING,
+    JournalEntry,
+    JournalStore,
+)
 from peer.agents.replication.copies import MALFORMED_ROW_ERRORS, load_description
 from peer.agents.requests.models import NEEDS_OWNER, Span
 from peer.agents.runner import launcher
@@ -27,7 +34,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, format_minute, format_timestamp
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol import canonical
+from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, NotFoundError, RuleError
 from soma_protocol.records import replace
 
@@ -61,7 +68,7 @@ class Journal(NamedTuple):
     Attributes:
         origin: Its first cause. If that is an item, the span has the kind `message` and only an id.
         requests: Its causes, apart from outcomes.
-        turns: Their spans, in which each message has only an id.
+        turns: Their spans, in which each message has only an id, and a remark if it was received.
     """
 
     origin: Span
@@ -181,10 +188,8 @@ def _to_time(value: int) -> int:
 
 def _load_mail(peer: LocalPeer, prefix: str) -> Mail | None:
     try:
-        stored = peer.home.messages.get(prefix, cancelled=True)
+        stored = peer.home.messages.get(prefix)
     except NotFoundError:
-        return None
-    if stored.state == "cancelled":
         return None
     message = Mailbox(peer.home, peer.identity).to_message(stored)
     return Mail(message, _to_time(canonical.decode(stored.data)["at"]), stored.state)
@@ -197,18 +202,17 @@ def _load_journal(host: LocalPeer, agent: LocalPeer, journal_id: int) -> Journal
         return None
     if turns[-1].outcome == "running" and turns[-1] == launcher.find_dead_turn(agent):
         turns[-1] = turns[-1]._replace(outcome="failed", error=launcher.KILLED)
-    causes = store.list_journal_causes(journal_id)
-    requests = [
-        cause._replace(subject=str(cause.subject), added_at=_to_time(cause.added_at))
-        for cause in causes
-        if cause.parent_turn is None
-    ]
+    requests = [cause for cause in store.list_journal_causes(journal_id) if not cause.parent_turn]
     calls = {call.entry_id: call for call in agent.home[CallStore].list_in_journal(journal_id)}
     actions: dict[int, list[Span]] = {}
     for entry in agent.home[JournalStore].list_entries(journal_id):
         spans = actions.setdefault(entry.turn_id, [])
         if entry.kind in (ITEM, NOTICE):
             spans += (_refer_to(agent, item_id) for item_id in str(entry.result or "").split())
+        elif entry.kind == STEERING:
+            spans.append(
+                replace(_refer_to(agent, str(entry.digest)), remarks=("steered the turn",))
+            )
         elif call := calls.get(entry.id):
             spans.append(_describe_call(agent, entry, call, turns))
         else:
@@ -217,13 +221,23 @@ def _load_journal(host: LocalPeer, agent: LocalPeer, journal_id: int) -> Journal
         _describe_turn(agent, turn, previous, actions.get(turn.id, ()))
         for previous, turn in [*zip([None, *turns], turns, strict=False)][-MAX_JOURNAL_TURNS:]
     ]
+    origin = _describe_origin(agent, turns[0], requests)
+    placed_ids = {origin.id, *(span.id for group in actions.values() for span in group)}
+    joined = [
+        replace(_refer_to(agent, str(cause.subject)), remarks=("read in the same turn",))
+        for cause in requests
+        if is_item_cause(cause.kind) and cause.subject not in placed_ids
+    ]
+    spans[0] = replace(spans[0], children=(*joined, *spans[0].children))
     if spans[0].id != str(journal_id):
         reason = "are left out" if len(spans) < len(turns) else "have been deleted"
         spans[0] = replace(spans[0], gaps=(f"The earlier turns {reason}.", *spans[0].gaps))
-    return Journal(_describe_origin(agent, turns[0], requests), requests, spans)
+    return Journal(origin, requests, spans)
 
 
 def _refer_to(agent: LocalPeer, item_id: str) -> Span:
+    if len(item_id) != limits.item_id_chars:
+        raise ValueError("a journal names an invalid item")
     return Span(kind="message", id=item_id, actor=agent.name, title="message")
 
 
@@ -259,6 +273,11 @@ def _describe_turn(
     gaps = [f"Its changes to files are unknown: {changes.error}."] if changes.error else []
     if changes.file_count > len(files):
         gaps.append(f"It changed {format_count(changes.file_count - len(files), 'more file')}.")
+    # Changes have no time, but they precede the turn's last messages.
+    position = max(
+        (index for index, span in enumerate(actions, 1) if span.kind != "message" or span.remarks),
+        default=0,
+    )
     is_live = turn.outcome == "running" and agent.folder
     return Span(
         kind="turn",
@@ -274,7 +293,7 @@ def _describe_turn(
         cost=int(turn.micro_usd) / 1e6,
         tokens=int(turn.tokens),
         gaps=tuple(gaps),
-        children=(*actions, *files),
+        children=(*actions[:position], *files, *actions[position:]),
     )
 
 

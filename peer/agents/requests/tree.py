@@ -1,4 +1,4 @@
-"""Arrange messages and journals in trees, one for each request (TRACE-1).
+"""Arrange messages and journals in trees, one for each request (WEB-13).
 
 Each has at most one parent, so all parts of a request lead to the same root, and no turn is counted
 twice. The parent of a journal is its first cause. That of a message is the first of these:
@@ -20,7 +20,6 @@ from typing import NamedTuple
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import Journal, Mail, TeamRecords
 from peer.agents.requests.store import RequestStore
-from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.message import Message
@@ -238,23 +237,17 @@ class _Forest:
         return _add_children(span, self._build_turns(agent, journal_id, journal, 0))
 
     def _build_turns(self, agent: str, journal_id: int, journal: Journal, depth: int) -> list[Span]:
-        joined: dict[str, list[Span]] = {}
-        for cause in journal.requests:
-            if not is_item_cause(cause.kind) or cause.subject == journal.origin.id:
-                continue
-            if self._find_parent(cause.subject) == (agent, journal_id) and (
-                span := self._build_message(cause.subject, agent, depth + 1)
-            ):
-                begun = [turn for turn in journal.turns if (turn.start_ms or 0) < cause.added_at]
-                span = replace(span, remarks=("steered the turn" if begun else "in the same turn",))
-                joined.setdefault((begun or journal.turns[:1])[-1].id, []).append(span)
+        def resolve(action: Span) -> Span | None:
+            if action.kind != "message":
+                return action
+            if action.remarks and self._find_parent(action.id) != (agent, journal_id):
+                return None  # The turn has also read a message of another request.
+            span = self._build_message(action.id, agent, depth + 1)
+            return replace(span, remarks=(*action.remarks, *span.remarks)) if span else None
+
         turns = []
         for turn in journal.turns:
-            actions = (
-                self._build_message(span.id, agent, depth + 1) if span.kind == "message" else span
-                for span in turn.children
-            )
-            children = (*joined.get(turn.id, ()), *filter(None, actions))
+            children = tuple(filter(None, map(resolve, turn.children)))
             is_repeated = any(span.text.startswith(turn.text.rstrip("…")) for span in children)
             turns.append(replace(turn, text="" if is_repeated else turn.text, children=children))
         return turns
@@ -361,7 +354,7 @@ class _Forest:
             return span
         gap = self._records.explain_absence(message.to)
         if not (span.children or asked):
-            span = replace(span, state="unknown")
+            span = replace(span, state="waiting" if message.kind == "question" else "unknown")
         if any(child.gaps for child in span.children):
             return span
         return _add_gap(span, gap or f"No turn of {message.to} is recorded for this.")

@@ -22,7 +22,7 @@ def format_request(trace: RequestTrace) -> Iterator[str]:
     began = f"began {format_minute(format_timestamp(start_ms))} UTC"
     yield output.dim(_format_row(began, "after", "took", "cost"))
     yield from _format_span(trace.root, start_ms, "", "")
-    yield output.dim("Calls that only read are not recorded. --json has the texts in full.")
+    yield output.dim("Reads from connections are not recorded. --json has the texts in full.")
 
 
 def _format_row(label: str, *cells: str) -> str:
@@ -30,6 +30,10 @@ def _format_row(label: str, *cells: str) -> str:
 
 
 def _format_span(span: Span, start_ms: int, branch: str, indent: str) -> Iterator[str]:
+    if span.kind == "tool_call":  # A turn can have hundreds.
+        line = output.sanitize_line(f"{span.title} {span.text}")
+        yield truncate_line(_fit_indent(branch) + line, _WIDTH)
+        return
     facts = [*(() if span.state == "done" else (span.state,)), *span.remarks]
     short_id = span.id[: output.ID_CHARS] if span.kind in ("message", "task") else ""
     heading = f"{span.title} {short_id}" + (f" ({'; '.join(facts)})" if facts else "")

@@ -51,7 +51,7 @@ from peer.interfaces.web.models import (
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.service.tick.agents import tick_agent
 from peer.trust.approvals.decisions import list_pending
-from soma_protocol.errors import NotFoundError, SomaError
+from soma_protocol.errors import HomeError, NotFoundError, SomaError
 
 MAX_MESSAGES = 30
 MAX_REQUESTS = 5
@@ -74,7 +74,8 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
     messages = conversation[-MAX_MESSAGES:]
     if request.is_seen:
         requests.mark_shown(peer, (message.id for message in messages))
-    with open_agent_records(host, name) as records:
+    details = None
+    with suppress(HomeError), open_agent_records(host, name) as records:
         is_readable = agent.state != "damaged"
         details = _describe_records(host, records, agent) if records and is_readable else None
     values = {

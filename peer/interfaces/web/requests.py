@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
 from peer.agents.connections.store import CALL
-from peer.agents.requests.models import NEEDS_OWNER, RequestTrace
+from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import TeamRecords, list_own_agents
 from peer.agents.requests.tree import list_requests, trace_request
 from peer.bus.mail.attachments import join_attachments
@@ -17,7 +17,9 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Form, Page, PageRequest
 from peer.trust.approvals.decisions import list_pending
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.page import ALL
 
 MAX_REQUESTS = 25
 _MAX_UNREAD = 500
@@ -83,12 +85,26 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
     values = {
         "trace": trace,
         "agents": agents,
+        "machines": {name: get_authorization(peer.local).get_host(name) for name in agents},
+        "reply": _find_last_reply(trace.root, agents),
         "approvals": approvals,
         "questions": [span for span in waiting if span.to and span.to not in agents],
         "steward": stewards.find_local_steward(peer),
     }
     title = filters.format_title(trace.root.text or trace.root.title)
     return Page("request.html", "Requests", title, values)
+
+
+def _find_last_reply(root: Span, agents: Sequence[str]) -> Span | None:
+    """Return the latest message with which the first agent has replied or reported."""
+    replies = [
+        span
+        for child in root.children
+        for span in (child, *child.children)
+        if span.to and span.text and span.state == "done"
+        if (span.to == root.actor if root.to else span.to not in (ALL, *agents))
+    ]
+    return replies[-1] if replies else None
 
 
 def mark_shown(peer: Peer, ids: Iterable[str]) -> None:
@@ -100,7 +116,7 @@ def mark_shown(peer: Peer, ids: Iterable[str]) -> None:
     peer.mark_read(
         message
         for message in messages
-        if not message.read and (message.kind != "question" or message.to == "all")
+        if not message.read and (message.kind != "question" or message.to == ALL)
     )
 
 

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import re
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.agents.replication.copies import open_copy
+from peer.agents.replication.send import send_copies
 from peer.agents.snapshots import transfer
 from soma_protocol.errors import SomaError
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.copies import Shop
 from tests.support.web_client import WebClient
@@ -66,13 +70,38 @@ def test_log_is_the_same_on_both_machines_without_a_tick(shop: Shop) -> None:
 
 
 def test_dashboard_shows_the_turns_and_mail_of_another_machine(shop: Shop) -> None:
+    (shop.directory / "NOTES.md").write_text("Kettles sell well.")
+    send_copies(shop.agent, rescan=True)
     shop.ask(QUESTION, lambda turn: "14 euros.")
     shop.tick()
     web = WebClient(shop.laptop).log_in()
     assert "14 euros." in web.get("/")
     page = web.get("/agents/clerk")
-    [(path, message_id)] = re.findall(r'href="(/messages/(\w+)\?agent=clerk)"', page)
-    thread = web.get(f"{path}&trace={message_id}")
+    thread = web.get(re.findall(r'href="(/requests/\w+)"', page)[0])
+    assert 'data-kind="turn"' in thread
+    assert "Kettles sell well." in page
+    web.get("/agents/clerk/undo/1", code=404)
     assert QUESTION in thread
     assert "compromised" not in thread
-    web.get("/messages?agent=../clerk", code=404)
+    web.get("/requests?agent=../clerk", code=404)
+
+
+def test_trace_marks_a_copy_that_is_behind_or_malformed(shop: Shop) -> None:
+    """WEB-14."""
+    shop.tick()
+    [asked] = shop.laptop("send", "clerk", QUESTION, "--kind", "question", "--json").json["ids"]
+
+    def summarize() -> tuple[int, bool]:
+        request = shop.laptop("message", "trace", asked, "--json").json["request"]
+        return request["turn_count"], request["is_complete"]
+
+    assert summarize() == (0, False)
+    shop.server.take_turn("clerk")
+    shop.tick()
+    assert summarize() == (1, True)
+    with closing(open_copy(shop.copy)) as home:
+        homes.change_turn(home, 1, causes="[1]", changes="[]")
+    assert summarize() == (0, False)
+    web = WebClient(shop.laptop).log_in()
+    for path in ("/", "/requests", f"/requests/{asked}", "/agents/clerk"):
+        assert QUESTION in web.get(path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -224,3 +225,23 @@ def test_turn_runs_without_git_and_never_with_its_own(
     items = clerk.laptop("status", "--json").json["action_items"]
     assert "snapshot" in [item["kind"] for item in items]
     clerk.undo(code=3)
+
+
+def test_dashboard_applies_only_the_undo_that_it_has_shown(clerk: Clerk) -> None:
+    """WEB-11."""
+    before = clerk.read()
+    clerk.take_turn({"a.txt": "a", "b.txt": "b"})
+    web, path = WebClient(clerk.laptop).log_in(), "/agents/clerk/undo/1"
+
+    def show() -> str:
+        return str(re.findall(r'name="digest" value="(\w+)"', web.get(path))[0])
+
+    (clerk.directory / "b.txt").rename(clerk.directory / "c.txt")
+    without_b = show()
+    (clerk.directory / "c.txt").rename(clerk.directory / "b.txt")
+    web.post(path, 409, digest=without_b)
+    digest = show()
+    assert {"a.txt", "b.txt"} <= set(clerk.read())
+    web.post(path, digest=digest)
+    web.post(path, 409, digest=digest)  # A second window must not take back the undo.
+    assert clerk.read() == before

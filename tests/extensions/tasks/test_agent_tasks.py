@@ -12,6 +12,7 @@ import pytest
 
 from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
 from peer.agents.definition.config import Routine, load_agent_config
+from peer.agents.requests.tree import list_requests
 from peer.agents.runner.launcher import is_tick_needed
 from peer.agents.status import list_agents
 from peer.agents.turn import run_turn_in_process
@@ -113,6 +114,9 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     team.run(3)
     assert team.read_inbox() == [PROGRESS, ("answer", "done: " + "x" * 3_000)]
     assert [turn.depth for turn in team.list_turns(AGENT)] == [1, 2]
+    charge(team[OWNER], task, 250_000)
+    [trace] = list_requests(team[OWNER], 5).requests
+    assert (trace.state, trace.turn_count, trace.cost) == ("done", 2, 0.25)
 
 
 @pytest.mark.costly

@@ -71,8 +71,8 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
     assert 'id="work"' not in page, "there are no tasks"
     for path in ("/", "/agents/research", "/agents/writing", "/agents/backup"):
         assert ParsedPage(web.get(path)).active_content == []
-    assert "It is." in web.get("/messages?agent=backup")
-    web.get("/messages?agent=server", 404)
+    assert "It is." in web.get("/agents/backup")
+    web.get("/requests?agent=server", 404)
     web.get("/agents/server", 404)
 
 
@@ -89,20 +89,19 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     laptop("send", "research", "A note.", "--as", "writing")
     laptop("tick")
     web = WebClient(laptop).log_in()
-    rows = [row for row in load_team(web)["conversations"] if "research" in row["names"]]
-    assert all(row["path"].endswith("?agent=research") for row in rows)
-    assert sorted(row["text"] for row in rows) == [HOSTILE, "A note."]
-    for row in rows:
-        page = web.get(row["path"])
-        assert row["text"] in ParsedPage(page).text
-        assert ParsedPage(page).active_content == []
-        assert "/reply" not in page
+    traces = load_team(web)["listing"]["requests"]
+    assert [trace.root.text for trace in traces] == ["A note.", "Draft a line."]
+    for trace, text in zip(traces, ("A note.", HOSTILE), strict=True):
+        page = ParsedPage(web.get(f"/requests/{trace.id}"))
+        assert text in page.text
+        assert page.active_content == []
     assert len(laptop("inbox", "--as", "research", "--json").json) == 2
     assert [laptop.take_turn("research") for _ in range(2)] == [[HOSTILE], ["A note."]]
     laptop("join", str(laptop.share), "--name", "guest", "--every", "never")
     laptop("member", "admit", "guest")
-    WebClient(laptop, "guest").log_in().get("/messages?agent=research", 404)
-    web.get("/messages?agent=guest", 404)
+    WebClient(laptop, "guest").log_in().get("/requests?agent=research", 404)
+    WebClient(laptop, "guest").log_in().get(f"/requests/{traces[0].id}", 404)
+    web.get("/requests?agent=guest", 404)
 
 
 @pytest.mark.costly
@@ -116,7 +115,8 @@ def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Mac
         changes = stream_changes(web.site.folder, "/", lambda: False)
         await anext(changes)
         waiting = asyncio.ensure_future(anext(changes))
-        web.get("/")
+        for path in ("/", "/requests", "/agents/writing"):
+            web.get(path)
         await asyncio.sleep(2 * POLL_INTERVAL_S)
         assert not waiting.done()
         with laptop.open("writing") as agent:

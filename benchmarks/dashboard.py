@@ -1,0 +1,69 @@
+"""The time of the dashboard's pages after a year of turns, compared with that after two days.
+
+An agent answers one question an hour. The last two days are real turns. The rest of the year
+consists of copies of their rows, with other ids and earlier times.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from contextlib import closing
+
+from benchmarks.copies import open_shop
+from benchmarks.measure import print_verdict
+from soma_protocol import HOUR_MS
+from tests.support.web_client import WebClient
+
+ROUNDS = 9
+REAL_TURNS = 48
+COPIES = 182
+MAX_RATIO = 2
+TARGETS = (f"after a year, a page takes at most {MAX_RATIO} times as long as after two days",)
+_ID = "substr({}, 4) || printf('%03d', :copy)"
+_NUMBER = "{} - 10000 * :copy"
+_TIME = f"{{}} - {REAL_TURNS * HOUR_MS} * :copy"
+# The first column of each table is its key.
+_CHANGES = {
+    "item": {"row_id": _NUMBER, "id": _ID, "thread": _ID, "stored_at": _TIME},
+    "turn": {"id": _NUMBER, "journal_id": _NUMBER, "started_at": _TIME, "ended_at": _TIME},
+    "turn_cause": {"row_id": _NUMBER, "journal_id": _NUMBER, "subject": _ID},
+    "journal_entry": {"id": _NUMBER, "journal_id": _NUMBER, "result": _ID},
+}
+
+
+def _add_history(path: str) -> None:
+    with closing(sqlite3.connect(path)) as database, database:
+        for table, changes in _CHANGES.items():
+            columns = [row[1] for row in database.execute(f"PRAGMA table_info({table})")]
+            values = ", ".join(changes.get(name, "{}").format(name) for name in columns)
+            database.executemany(
+                f"INSERT INTO {table} SELECT {values} FROM {table} WHERE {columns[0]} > 0",
+                [{"copy": number + 1} for number in range(COPIES)],
+            )
+
+
+def _measure_ms(web: WebClient, path: str, rounds: int) -> float:
+    times = []
+    for _ in range(rounds):
+        start = time.process_time()
+        web.get(path)
+        times.append(time.process_time() - start)
+    return 1000 * min(times)
+
+
+def run(rounds: int) -> None:
+    """Measure the CPU time of each page `rounds` times, before and after the history is added."""
+    with open_shop() as shop:
+        web = WebClient(shop.server, "server").log_in()
+        for number in range(REAL_TURNS):
+            shop.ask(f"Has order {number} left?")
+        shop.server("inbox", "--mark-read")
+        paths = ("/", "/requests", "/requests/clerk.1", "/agents/clerk", "/messages")
+        before = {path: _measure_ms(web, path, rounds) for path in paths}
+        for peer in (shop.host, shop.agent):
+            _add_history(peer.home.db.path)
+        for path, early_ms in before.items():
+            late_ms = _measure_ms(web, path, rounds)
+            result = f"{late_ms / early_ms:.2f} ({late_ms:.0f} ms)"
+            print_verdict(path, f"≤ {MAX_RATIO}", result, late_ms <= MAX_RATIO * early_ms)
