@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from peer.agents.requests.models import RequestTrace, Span, format_elapsed
 from peer.home.text import format_minute, format_timestamp, format_usd
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.terminal import pad_to_width, truncate_line, wrap_line
+from peer.interfaces.formatting.terminal import display_width, pad_to_width, wrap_line
 
 _WIDTH = 80
 _TREE_WIDTH = 56
@@ -32,7 +32,7 @@ def _format_row(label: str, *cells: str) -> str:
 def _format_span(span: Span, start_ms: int, branch: str, indent: str) -> Iterator[str]:
     if span.kind == "tool_call":  # A turn can have hundreds.
         line = output.sanitize_line(f"{span.title} {span.text}")
-        yield truncate_line(_fit_indent(branch) + line, _WIDTH)
+        yield _cut(_fit_indent(branch) + line, _WIDTH)
         return
     facts = [*(() if span.state == "done" else (span.state,)), *span.remarks]
     short_id = span.id[: output.ID_CHARS] if span.kind in ("message", "task") else ""
@@ -48,13 +48,23 @@ def _format_span(span: Span, start_ms: int, branch: str, indent: str) -> Iterato
     yield from (margin + line for line in rest)
     for mark, text in ((">", span.text), ("=", span.result), ("+", ", ".join(span.attachments))):
         if line := output.sanitize_line(text[:_MAX_TEXT_CHARS]):
-            yield margin + output.dim(truncate_line(f"{mark} {line}", _WIDTH - len(margin)))
+            yield margin + output.dim(_cut(f"{mark} {line}", _WIDTH - len(margin)))
     for gap in span.gaps:
         lines = wrap_line(output.sanitize_line(gap), _WIDTH - len(margin) - 2)
         yield from (f"{margin}! {line}" for line in lines)
     for number, child in enumerate(span.children, 1):
         fork, stem = ("└ ", "  ") if number == len(span.children) else ("├ ", "│ ")
         yield from _format_span(child, start_ms, indent + fork, indent + stem)
+
+
+def _cut(line: str, columns: int) -> str:
+    """Shorten a line to a number of columns, of which a character can take two."""
+    if display_width(line) <= columns:
+        return line
+    line = line[:columns]
+    while display_width(line) >= columns:
+        line = line[:-1]
+    return f"{line}…"
 
 
 def _fit_indent(indent: str) -> str:

@@ -69,6 +69,7 @@ def test_log_is_the_same_on_both_machines_without_a_tick(shop: Shop) -> None:
         shop.laptop("agent", "log", "clerk", str(number), code=3)
 
 
+@pytest.mark.integration
 def test_dashboard_shows_the_turns_and_mail_of_another_machine(shop: Shop) -> None:
     (shop.directory / "NOTES.md").write_text("Kettles sell well.")
     send_copies(shop.agent, rescan=True)

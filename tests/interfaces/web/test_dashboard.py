@@ -76,7 +76,7 @@ def make_path_params(cli: PeerCli) -> dict[str, str]:
     with Peer.open(home=str(cli.home), name="core") as peer:
         insight = peer.share("copper conducts", topics=["metal"], confidence=0.9).ids[0]
         tick_peer(cli)
-        return {"id": insight, "name": "core"}
+        return {"id": insight, "name": "core", "turn": "1"}
 
 
 def list_get_paths(cli: PeerCli) -> list[str]:
