@@ -7,7 +7,6 @@ the account as JSON, as a pairing has stored it.
 from __future__ import annotations
 
 import re
-import warnings
 from contextlib import suppress
 
 from peer.extensions.chat.bots.base import Bot, SendError
@@ -79,9 +78,7 @@ def load_bot_class(service: Service) -> type[Bot]:
     if service == "telegram":
         return TelegramBot
     try:
-        with warnings.catch_warnings():  # The library imports this module for voice calls.
-            warnings.filterwarnings("ignore", "'audioop' is deprecated")
-            from peer.extensions.chat.bots.discord import DiscordBot
+        from peer.extensions.chat.bots.discord import DiscordBot
     except ImportError:
         raise SendError(
             "Discord needs discord.py on each machine that reads the chat or notifies you",

@@ -109,7 +109,12 @@ def test_telegram_bot_with_a_webhook_is_not_paired(on_telegram: Telegram) -> Non
 
 
 def test_telegram_client_skips_malformed_updates_and_accepts_empty_answers() -> None:
-    messages = [None, [], {"chat": 7}, {"chat": {"id": 7}, "text": "Hello", "photo": []}]
+    messages: list[object] = [
+        None,
+        [],
+        {"chat": 7},
+        {"chat": {"id": 7}, "text": "Hello", "photo": []},
+    ]
     updates = [1, *({"update_id": at, "message": each} for at, each in enumerate(messages))]
     with (
         serve_json(lambda body: (200, {"result": updates} if "offset" in body else {})) as (url, _),
