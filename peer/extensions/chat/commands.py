@@ -27,12 +27,13 @@ _OWN_COMMANDS = {
     "/ask": ("AGENT [TEXT]", "Talk to another agent."),
     "/status": ("", "Show what needs you, and your agents."),
     "/cancel": ("[AGENT]", "End the current turn of all agents, or of one."),
+    "/stop": ("[AGENT]", "Cancel, and pause an agent whose next message waits."),
     "/pause": ("[AGENT]", "Pause the agents on all your machines, or one."),
     "/resume": ("[AGENT]", "Let them work again."),
     "/reply": ("ID TEXT", "Reply to a message."),
     "/help": ("", "List the commands."),
 }
-_ALIASES = {"/stop": "/cancel", "/start": "/help"}
+_ALIASES = {"/start": "/help"}
 _ACTIONS: dict[str, ControlAction] = {"/cancel": "cancel", "/pause": "pause", "/resume": "resume"}
 _COMMAND = re.compile(r"\s*(/\w+)(?:@\w+)?(?:\s+|$)(.*)", re.DOTALL)
 _MAX_STATUS_ITEMS = 5
@@ -64,7 +65,7 @@ def _expand(chat: Chat, event: Event, reference: Reference) -> str:
     if reference.command:
         return f"{reference.command} {event.text}"
     if word == "stop":
-        return f"/cancel {reference.agent}"
+        return f"/stop {reference.agent}"
     if reference.agent:  # Any other word may be the answer to a question.
         return ""
     if f"/{word}" in (*_ACTIONS, "/status", "/help"):
@@ -115,9 +116,11 @@ def _run_command(chat: Chat, word: str, event: Event, outcome: Outcome) -> str:
         word = "/task_cancel"
     if word == "/status":
         return _format_status(chat)
+    if word in ("/cancel", "/stop"):
+        mark_begun()
+    if word == "/stop":
+        return _stop(chat, event.text.lower().split())
     if word in _ACTIONS:
-        if word == "/cancel":
-            mark_begun()
         return _control(chat, _ACTIONS[word], event.text.lower().split())
     if command := _list_added_commands().get(word):
         if bool(event.text) != bool(command.arguments):
@@ -137,6 +140,17 @@ def _is_task_id(chat: Chat, arguments: str) -> bool:
     )
 
 
+def _stop(chat: Chat, names: list[str]) -> str:
+    """Cancel turns, without letting the messages that wait behind them start the next ones."""
+    queued = [
+        agent.name
+        for agent in list_agents(chat.peer)
+        if agent.waiting_messages and (not names or agent.name in names)
+    ]
+    lines = [f"More mail waits, so: {_control(chat, 'pause', queued)}"] if queued else []
+    return "\n\n".join([_control(chat, "cancel", names), *lines])
+
+
 def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
     """Pause, resume or cancel, and describe the outcomes, the unconfirmed ones first."""
     outcomes = control_agents(chat.peer, action, names or None)
@@ -149,7 +163,7 @@ def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
         if count := len(waiting) - len(kept):
             chat.save(drafts=kept)
             lines.append(f"Discarded {format_count(count, 'unsent message')}.")
-        lines.append("Routines and mail still start turns; /pause stops those too.")
+        lines.append("Only /pause keeps routines and mail from starting turns.")
     if action == "pause":
         lines.append("Continue with /resume.")
     if action != "resume" and not names:
@@ -210,7 +224,7 @@ def _format_help() -> str:
     return "\n".join(
         [
             "Write or send files to continue with the last agent. Reply to a message to answer it. "
-            "“stop” is /cancel.\n",
+            "“stop” needs no slash.\n",
             *(
                 f"{word} {arguments}".strip() + f": {summary}"
                 for word, (arguments, summary) in _list_usages().items()

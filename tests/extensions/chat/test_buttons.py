@@ -101,7 +101,7 @@ def test_press_is_decided_by_the_host_before_the_request_reaches_the_reader(
     shop: Shop, phone: MemoryPhone, is_late: bool
 ) -> None:
     """PHONE-4."""
-    shop.ask("Remember it.", lambda turn: turn.propose("AGENTS.md", "Use euros.") and None)
+    shop.ask("Remember it.", lambda turn: str(turn.propose("AGENTS.md", "Use euros.")))
     sync_notifications(shop.host)
     [message] = [each for each in phone.messages if each.buttons]
     [request] = list_pending(shop.host)
@@ -122,7 +122,8 @@ def test_reply_to_a_later_part_answers_a_question_that_another_machine_sent(
     shop: Shop, phone: MemoryPhone
 ) -> None:
     """PHONE-2."""
-    questions, answers = [], []
+    questions: list[str] = []
+    answers: list[tuple[str, str | None, str]] = []
 
     def read_answers(turn: Turn) -> None:
         answers.extend((each.kind, each.re, each.authority) for each in turn.messages)

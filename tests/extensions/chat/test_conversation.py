@@ -137,6 +137,15 @@ def test_stop_ends_a_waiting_turn_and_starts_none(make_chat) -> None:
     assert chat.team.briefings["books"][-1].messages[0].kind == "question"
 
 
+def test_stop_keeps_a_waiting_message_from_starting_a_turn(make_chat) -> None:
+    chat = make_chat(books=shout, clerk=shout)
+    for text in ("/ask books one", "two"):
+        chat.type(text)
+        read_chats(chat.owner)
+    chat("stop")
+    assert (chat.team.list_texts("books"), list_states(chat)) == ([], ["paused", "idle"])
+
+
 def test_pause_and_resume_apply_to_all_agents_or_to_one(make_chat) -> None:
     chat = make_chat(books=shout, clerk=shout)
     assert chat("/pause", origin="stranger") == []
