@@ -31,6 +31,7 @@ from peer.agents.status import (
 )
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.store import TurnStore
+from peer.agents.watch import AgentWatch
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
@@ -72,7 +73,11 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
         raise NotFoundError(f"you have no agent named {name}", "list them with `peer agent list`")
     conversation = list_conversation(host, name, MAX_MESSAGES + 1)
     messages = conversation[-MAX_MESSAGES:]
+    approvals = [each for each in list_pending(host) if each.summary.startswith(f"{name} ")]
     if request.is_seen:
+        ids = [*(message.id for message in messages), *(each.id for each in approvals)]
+        with suppress(NotFoundError):  # It may not be admitted yet.
+            AgentWatch(host, name).mark_shown(ids)  # This spares the phone their notifications.
         requests.mark_shown(peer, (message.id for message in messages))
     details = None
     with suppress(HomeError), open_agent_records(host, name) as records:
@@ -88,7 +93,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
         },
         "has_older_messages": len(conversation) > MAX_MESSAGES,
         "question": find_open_question(host, name, messages),
-        "approvals": [each for each in list_pending(host) if each.summary.startswith(f"{name} ")],
+        "approvals": approvals,
         "steward": stewards.find_local_steward(peer),
         "listing": requests.describe_requests(peer, MAX_REQUESTS, name),
         "action_items": status.action_items,

@@ -43,7 +43,7 @@ class PageRequest(NamedTuple):
         query: The URL's query parameters.
         path: The route's path parameters.
         form_result: The outcome of the form that redirected here, if any.
-        is_seen: False for a prefetch, which must not mark messages as read.
+        is_seen: False for a prefetch or an unattended page, which must mark nothing as read.
     """
 
     query: Mapping[str, str]

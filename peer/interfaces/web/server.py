@@ -276,8 +276,9 @@ async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: R
     def respond() -> Response:
         with dashboard.open_peer() as peer:
             is_prefetch = "prefetch" in request.headers.get("sec-purpose", "")
+            is_seen = not (is_prefetch or "x-unattended" in request.headers)
             page_request = PageRequest(
-                request.query_params, request.path_params, form_result, is_seen=not is_prefetch
+                request.query_params, request.path_params, form_result, is_seen
             )
             try:
                 return HTMLResponse(pages.render_page(peer, build_page, page_request))

@@ -103,7 +103,11 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
             (agent.last_turn_at or "") >= format_timestamp(since_ms) for agent in status.agents
         ),
         "activity_paths": {"message": "/messages/", "insight": "/knowledge/", "peer": "/network#"},
-        "item_links": {},
+        "item_links": {
+            item: ItemLink("", f"/messages/{item.subject}", "Read")
+            for item in action_items
+            if item.kind == "agent_message"
+        },
         "machines": machines,
     }
     title = " ".join([*problems, attention_text]).strip()

@@ -18,7 +18,6 @@ from tests.support.agent_machines import Machine, create_laptop
 from tests.support.copies import Shop
 from tests.support.web_client import WebClient
 
-pytestmark = pytest.mark.costly
 QUESTION = "We have sold the last of the old stock, and the list is gone. What does a kettle cost?"
 
 
@@ -26,6 +25,7 @@ def get_copies(machine: Machine) -> Any:
     return machine("status", "--json").json["agents"][0]["copies"]
 
 
+@pytest.mark.costly
 def test_status_counts_only_an_acknowledged_copy(tmp_path: Path, monkeypatch) -> None:
     """FORMAT-25."""
     laptop = create_laptop(tmp_path, monkeypatch)
@@ -43,6 +43,7 @@ def test_status_counts_only_an_acknowledged_copy(tmp_path: Path, monkeypatch) ->
     assert get_copies(laptop)["machines"] == []
 
 
+@pytest.mark.costly
 def test_both_machines_warn_when_the_files_cannot_be_copied(shop: Shop, monkeypatch) -> None:
     def fail(*_: object, **__: object) -> None:
         raise SomaError("git is missing")
@@ -58,6 +59,7 @@ def test_both_machines_warn_when_the_files_cannot_be_copied(shop: Shop, monkeypa
     assert not (get_copies(shop.server)["problem"])
 
 
+@pytest.mark.costly
 def test_log_is_the_same_on_both_machines_without_a_tick(shop: Shop) -> None:
     shop.ask(QUESTION, lambda turn: "14 euros.")
     [turn] = shop.laptop("agent", "log", "clerk", "--json").json
@@ -87,6 +89,7 @@ def test_dashboard_shows_the_turns_and_mail_of_another_machine(shop: Shop) -> No
     web.get("/requests?agent=../clerk", code=404)
 
 
+@pytest.mark.costly
 def test_trace_marks_a_copy_that_is_behind_or_malformed(shop: Shop) -> None:
     """WEB-14."""
     shop.tick()

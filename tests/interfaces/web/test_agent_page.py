@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.live.presence import list_shown
 from peer.agents.turn import TurnFunction, run_turn_in_process
+from peer.home.agent_programs import PROGRAM_MARKERS
 from peer.interfaces.formatting.terminal import display_width
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.web_client import ORIGIN, ParsedPage, WebClient
@@ -69,7 +71,12 @@ def test_owner_approves_and_answers_in_place(laptop: Machine) -> None:
     assert 'name="re"' not in web.post("/agents/clerk/send", text="Yes.", re=question)
     assert laptop.take_turn("clerk") == ["Yes."]
     laptop("tick")
-    web.get("/agents/clerk")
+    web.client.get("/agents/clerk", headers={"x-unattended": "1"})
+    [answer] = laptop("inbox", "--json").json
+    with laptop.open("clerk") as agent:
+        assert answer["id"] not in list_shown(agent)
+        web.get("/agents/clerk")
+        assert answer["id"] in list_shown(agent)
     assert laptop("inbox", "--json").json == []
     assert "Sign differently." not in web.get("/messages")
 
@@ -99,6 +106,6 @@ def test_command_prints_the_tree_for_the_user_only(laptop: Machine) -> None:
     assert "\x1b" not in text
     assert max(map(display_width, text.splitlines())) <= 80
     assert "request" not in laptop("message", "trace", ids[1], "--json", "--as", "clerk").json
-    session = {"CLAUDECODE": "1"}
+    session = {next(iter(PROGRAM_MARKERS)): "1"}
     assert "request" not in laptop("message", "trace", ids[0], "--json", env=session).json
     laptop("message", "trace", ids[1], env=session, code=3)

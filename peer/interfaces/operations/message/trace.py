@@ -53,8 +53,7 @@ def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message
     if id is None:
         messages = reading.list_outbox(peer)
         return Result(messages, _format_outbox(messages, peer.name))
-    is_user_with_agents = not get_agent_name(peer.caller) and has_agents(peer.local)
-    if not is_user_with_agents:
+    if peer.caller.is_agent or get_agent_name(peer.caller) or not has_agents(peer.local):
         history, warnings = _trace_delivery(peer, id)
         return Result(history, _format_trace(history), warnings)
     from peer.agents.replication.receive import refresh_copies

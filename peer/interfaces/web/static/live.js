@@ -2,6 +2,18 @@
 // differ. Without this script the page still works, but does not update itself.
 let stream, isRefreshing, isRefreshQueued;
 
+// A page that was left open must not mark mail as read, or the phone would miss it.
+const ATTENTION_MS = 120_000;
+let lastInputAt = Date.now();
+const isUnattended = () => Date.now() - lastInputAt > ATTENTION_MS;
+for (const type of ["keydown", "pointermove", "pointerdown", "wheel"]) {
+  addEventListener(type, () => {
+    const hasReturned = isUnattended();
+    lastInputAt = Date.now();
+    if (hasReturned) refresh();
+  }, { passive: true });
+}
+
 // Every rendering gives each form a new id, which must not count as a change.
 const withoutFormIds = (part) => part.outerHTML.replace(/name="form" value="\w+"/g, "");
 
@@ -29,7 +41,7 @@ async function refresh() {
   if (isRefreshing) { isRefreshQueued = true; return; }
   isRefreshing = true;
   try {
-    const reply = await fetch(location.href);
+    const reply = await fetch(location.href, { headers: isUnattended() ? { "x-unattended": "1" } : {} });
     if (reply.ok) {
       const page = new DOMParser().parseFromString(await reply.text(), "text/html");
       document.title = page.title;
