@@ -8,12 +8,10 @@ import re
 import urllib.error
 import urllib.request
 from collections.abc import Mapping, Sequence
-from http import HTTPStatus
 from typing import Any
 
 from peer.home import version
 from peer.home.secrets import SecretDetector
-from peer.home.text import one_line
 from soma_protocol.records import record
 
 _MAX_BODY_BYTES = 64 << 20
@@ -59,31 +57,6 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
 
     def redirect_request(self, *args: Any, **kwargs: Any) -> None:
         return None
-
-
-def post_json(url: str, payload: dict[str, Any], headers: Mapping[str, str]) -> dict[str, Any]:
-    """Send a JSON POST request and return the JSON object in the response.
-
-    Args:
-        url: The URL. Redirects are not followed.
-        payload: The request body.
-        headers: Additional request headers.
-
-    Returns:
-        The response object, or an empty dictionary if the body is not a JSON object.
-
-    Raises:
-        HttpRequestError: The connection failed or the server returned an error status.
-    """
-    response = send_request(url, payload, headers, timeout_s=30)
-    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
-        error_text = one_line(response.redact(response.text), 200)
-        raise HttpRequestError(f"the server returned HTTP {response.status}: {error_text}")
-    try:
-        body = json.loads(response.text)
-    except ValueError:
-        body = {}  # Webhooks often reply with a plain "ok".
-    return body if isinstance(body, dict) else {}
 
 
 def send_request(

@@ -12,7 +12,7 @@ from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.home.config.settings_editor import update_settings
-from peer.home.http import HttpRequestError, post_json
+from peer.home.http import send_request
 from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
@@ -66,18 +66,18 @@ def test_api_key_is_not_sent_to_a_redirect_target() -> None:
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        with pytest.raises(HttpRequestError):
-            post_json(f"http://127.0.0.1:{server.server_port}", {}, {"x-api-key": "copper"})
+        url = f"http://127.0.0.1:{server.server_port}"
+        response = send_request(url, {}, {"x-api-key": "copper"}, 30)
         server.shutdown()
+    assert response.status == 302
     assert "copper" not in str(followed)
 
 
 def test_http_error_message_redacts_an_echoed_key() -> None:
     """The message appears in logs and reports, and is sent to the task's coordinator."""
     response = {"error": "no /bot1:copper-token/send for sk-copper-key"}
-    with (
-        serve_json(lambda _: (401, response)) as (url, _),
-        pytest.raises(HttpRequestError, match="401") as raised,
-    ):
-        post_json(f"{url}/bot1:copper-token/send", {}, {"Authorization": "Bearer sk-copper-key"})
-    assert "copper" not in str(raised.value)
+    headers = {"Authorization": "Bearer sk-copper-key"}
+    with serve_json(lambda _: (401, response)) as (url, _):
+        reply = send_request(f"{url}/bot1:copper-token/send", {}, headers, 30)
+    assert reply.status == 401
+    assert "copper" not in reply.redact(reply.text)

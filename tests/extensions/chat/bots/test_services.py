@@ -124,6 +124,16 @@ def test_telegram_client_skips_malformed_updates_and_accepts_empty_answers() -> 
         assert read_texts(bot) == ["Hello"]
 
 
+def test_telegram_error_that_quotes_the_request_shows_no_token() -> None:
+    with (
+        serve_json(lambda body: (404, {"description": body["path"]})) as (url, _),
+        open_bot(replace(TelegramServer().account, url=url, token="1:copper")) as bot,
+        pytest.raises(SendError, match="getUpdates") as caught,
+    ):
+        bot.receive("")
+    assert "copper" not in str(caught.value)
+
+
 def test_discord_command_from_the_menu_survives_the_reader(on_discord: Discord) -> None:
     phone, bot = on_discord
     bot.wait("")
