@@ -83,7 +83,7 @@ class StepReporter:
             with suppress(SomaError):
                 if presence.is_watched_locally(agent):
                     self._send_report(None, is_last=is_last)
-        if is_last or now_ms >= self._next_remote_ms:
+        if now_ms >= self._next_remote_ms or (is_last and self._sent.keys() - {self._host.name}):
             delay_ms = presence.get_pace(agent).renewal_ms  # A hung folder must not slow the turn.
             with suppress(SomaError):
                 for machine, watch in presence.fetch_watches(agent):

@@ -10,12 +10,15 @@ from peer import Peer, Turn
 from peer.agents.live.presence import is_watched, list_shown
 from peer.agents.live.steps import StepReporter
 from peer.agents.runner import launcher, lifecycle
+from peer.agents.runner.launcher import start_turn
 from peer.agents.turns.store import TurnResult
-from peer.agents.watch import AgentWatch, LiveState, describe_delivery
+from peer.agents.watch import AgentWatch, LiveState, Step, describe_delivery
 from soma_protocol import limits
 from soma_protocol.records import replace
 from tests.agents.replication.conftest import shop
 from tests.support.copies import Shop
+from tests.support.polling import wait_until
+from tests.support.servers.json_server import serve_json
 
 __all__ = ["shop"]
 pytestmark = pytest.mark.integration
@@ -126,3 +129,29 @@ def test_forged_damaged_and_replayed_files_are_ignored(shop: Shop) -> None:
             path.write_bytes(data)
             shop.clock.advance(1_000)
             assert watch.poll() == LiveState()
+
+
+@pytest.mark.posix
+def test_other_machine_sees_the_output_and_calls_of_a_running_command(shop: Shop) -> None:
+    command = (
+        "echo begun; peer call shop GET /stock; until [ -e go ]; do sleep 0.1; done; echo over"
+    )
+    steps: list[Step] = []
+
+    def has_step(text: str) -> bool:
+        steps.extend(watch.poll().steps)
+        return any(step.text == text for step in steps)
+
+    with serve_json(lambda request: (200, "full")) as (url, _), shop.laptop.open("kay") as kay:
+        definition = f'run = "{command}"\n[connections.shop]\nurl = "{url}"\n'
+        (shop.directory / "agent.toml").write_text(definition)
+        shop.server("agent", "add", "clerk", str(shop.directory), "--yes")
+        shop.server("send", "clerk", "Count.", "--kind", "question")
+        shop.server("tick")
+        with AgentWatch(kay, "clerk") as watch, shop.server.open("clerk") as agent:
+            start_turn(agent)
+            wait_until(lambda: has_step("GET /stock on shop"))
+            (shop.directory / "go").touch()
+            wait_until(lambda: has_step("over"))
+            wait_until(lambda: watch.poll().turn is None)
+    assert steps[0] == (1, "output", "begun")

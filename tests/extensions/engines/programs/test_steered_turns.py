@@ -73,7 +73,8 @@ def test_chat_message_steers_the_turn_or_has_the_next(
     clerk.run("tick")
     answers = [message["text"] for message in clerk.run("inbox")]
     assert len(answers) == len(clerk.list_turns()) == (1 if steers else 2), clerk.read_logs()
-    is_redirected = moment == "working" and steers and answers == ["Changed."]
+    # Gemini CLI forgets a cancelled prompt, so it finishes its work first.
+    is_redirected = moment == "working" and agent not in ("codex", "gemini")
     assert " ".join(answers).split() == (
         ["Changed."] if is_redirected else ["Ordered.", "Changed."]
     )
