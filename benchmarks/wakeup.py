@@ -17,13 +17,14 @@ import psutil
 
 from benchmarks.measure import format_seconds, print_verdict
 from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
+from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.extensions.engines.programs.team import (
     OpenAgent,
     open_agent,
     set_up_team,
     wait_for_sessions,
 )
+from tests.support.terminal import Terminal
 
 ROUNDS = 15
 MAX_LATENCY_S = 2

@@ -6,6 +6,7 @@ locator, handle        Selecting a peer of the home, and opening it.
 conversation           An owner's messages to an agent, and its pause and cancel, from any machine.
 api                    The Python API.
 cli                    The command line.
+terminal               The view of `peer chat`.
 mcp                    The server that gives agents their tools.
 web                    The dashboard.
 chat, gateway          The places at which other extensions add to a chat or a gateway.

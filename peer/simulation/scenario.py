@@ -14,8 +14,8 @@ from typing import Literal
 
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Routine
-from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.turn import TurnFunction
+from peer.agents.turns.store import HEARTBEAT
 from peer.home.schedule import parse_optional_schedule, parse_schedule
 from peer.home.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names

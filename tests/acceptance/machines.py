@@ -19,10 +19,10 @@ from pathlib import Path
 import psutil
 
 from tests.extensions.engines.programs.programs.account import CODEX
-from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
 from tests.support.polling import wait_until
 from tests.support.processes import end_processes, freeze_processes, is_running
 from tests.support.servers.ports import reserve_port
+from tests.support.terminal import Terminal, open_terminal
 
 ROOT = Path(__file__).resolve().parents[2]
 REMOTE = "teamgit@githost:team.git"

@@ -26,7 +26,6 @@ from tests.extensions.engines.programs.model import (
 )
 from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
 from tests.extensions.engines.programs.programs.codex import wait_for_codex
-from tests.extensions.engines.programs.programs.terminal import Terminal
 from tests.extensions.engines.programs.support import (
     download_source,
     poll_running_command,
@@ -34,6 +33,7 @@ from tests.extensions.engines.programs.support import (
 )
 from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
 from tests.support.polling import pause, wait_until
+from tests.support.terminal import Terminal
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 

@@ -23,10 +23,10 @@ from tests.extensions.engines.programs.model import (
 )
 from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
 from tests.extensions.engines.programs.programs.codex import wait_for_codex
-from tests.extensions.engines.programs.programs.terminal import Terminal
 from tests.extensions.engines.programs.support import poll_running_command, shell_call
 from tests.support import homes
 from tests.support.polling import pause, wait_until
+from tests.support.terminal import Terminal
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 

@@ -31,14 +31,14 @@ from peer.agents.definition.directory import read_checklist
 from peer.agents.final_text import find_reader
 from peer.agents.journal.descriptions import JournalAction, QuotedMessage, describe_actions
 from peer.agents.journal.store import CANCELLATION, JournalEntry, JournalStore
-from peer.agents.routines.runs import HEARTBEAT, unpack_event
+from peer.agents.routines.runs import unpack_event
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots.changes import list_file_notices
 from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
-from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import is_in_doubt
 from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.exports import name_readers

@@ -32,11 +32,10 @@ from peer.agents.definition.config import AgentConfig, Connection, load_agent_co
 from peer.agents.definition.directory import find_notes
 from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import format_action
-from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
 from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import TurnHooks, list_sections
-from peer.agents.turns.store import TurnRecord
+from peer.agents.turns.store import HEARTBEAT, TurnRecord
 from peer.agents.workspace.store import ProposedChange
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

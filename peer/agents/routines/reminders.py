@@ -15,7 +15,7 @@ from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.status import RoutineStatus, describe_routine, format_local_time
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
-from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.turns.store import HEARTBEAT, TurnRecord, TurnStore
 from peer.bus.mail.sender import load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone, parse_schedule
@@ -211,7 +211,7 @@ def remove_routine(peer: LocalPeer, name: str) -> None:
         if runs.get_routine(peer, name).set_by != "agent":
             command = f"peer agent add {peer.name}"
             remedy = f"the owner removes it from agent.toml, and runs `{command}`"
-            if name == runs.HEARTBEAT:
+            if name == HEARTBEAT:
                 remedy = f"the owner turns it off with `{command} --every never`"
             raise HumanNeededError(
                 f"{peer.name} has not set the routine {name} itself",

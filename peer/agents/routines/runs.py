@@ -19,7 +19,6 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 
 _RUN_DAYS = 90  # A finished run only keeps its slot from running again. Its turn is the history.
-HEARTBEAT = "heartbeat"
 MAX_EVENT_BYTES = 1_000_000
 MAX_TEXT_BYTES = 32_000
 _DATA_FILE = "event"

@@ -15,7 +15,7 @@ from peer.agents.journal.store import JournalStore
 from peer.agents.routines import runs
 from peer.agents.routines.folders import FolderListing, list_folder
 from peer.agents.routines.store import RoutineStore, StoredRoutine
-from peer.agents.turns.store import TurnStore
+from peer.agents.turns.store import HEARTBEAT, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, Schedule
 from peer.home.storage import Home
@@ -75,7 +75,7 @@ def _list_defined_routines(home: Home) -> dict[str, StoredRoutine]:
         StoredRoutine(routine.name, routine.text, routine.every, routine.when, routine.watch)
         for routine in config.routines
     ]
-    heartbeat = StoredRoutine(runs.HEARTBEAT, _HEARTBEAT_TEXT, config.every or DEFAULT_HEARTBEAT)
+    heartbeat = StoredRoutine(HEARTBEAT, _HEARTBEAT_TEXT, config.every or DEFAULT_HEARTBEAT)
     if config.every != NEVER:
         defined.insert(0, heartbeat if config.every else heartbeat._replace(set_by="default"))
     return {routine.name: routine for routine in defined}
@@ -183,8 +183,6 @@ def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
         entries = peer.home[JournalStore].list_entries(turn.journal_id)
         if is_goal_new or any(entry.kind != "tool_call" for entry in entries):
             break
-        if turn.outcome == "done" and any(
-            cause.get("routine") == runs.HEARTBEAT for cause in causes
-        ):
+        if turn.outcome == "done" and any(cause.get("routine") == HEARTBEAT for cause in causes):
             times_ms.append(turn.started_at)
     return times_ms

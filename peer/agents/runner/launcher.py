@@ -79,7 +79,7 @@ def locate_calling_turn(peer: LocalPeer) -> str:
     if turn is None or peer.folder is None:
         raise UsageError(
             "only an agent's turn can call a connection",
-            "ask the agent with `peer send NAME TEXT`",
+            "ask the agent with `peer chat NAME`",
         )
     return get_turn_folder(peer.folder, turn.id)
 

@@ -22,6 +22,7 @@ CauseState = Literal[
     "handled",
     "dropped",  # It was cancelled or replaced, or became stale.
 ]
+HEARTBEAT = "heartbeat"  # The name of the built-in routine.
 _UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
 
 

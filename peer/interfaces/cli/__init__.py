@@ -47,6 +47,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     },
     "Agents, messages and knowledge": {
         "agent": "Add agents that read their inbox and act; list and pause them",
+        "chat": "Talk to an agent, and watch it work",
         "send": "Send a message to peers, or to all",
         "inbox": "List unread messages",
         "message": "Read, answer, find and trace messages",
@@ -58,8 +59,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "approve": "List, approve or deny the requests that wait for you",
         "web": "Open the dashboard in a browser",
         "doctor": "Check the folder, keys, database and clock; suggest fixes",
-        "tick": "Sync once: receive, process, deliver",
-        "run": "Keep running, and sync as soon as messages arrive",
+        "run": "Sync as soon as messages arrive; `peer tick` syncs once",
     },
     "Governance": {
         "halt": "Stop a peer, a cluster or the whole network",
@@ -78,7 +78,7 @@ _TURN_COMMANDS = {
     "routine": "In an agent's turn, set its own reminders and routines",
 }
 # The commands that `peer --help` lists before and after those of extensions.
-_FIRST_COMMANDS = ("setup", "agent", "send", "inbox", "message", "knowledge")
+_FIRST_COMMANDS = ("setup", "agent", "chat", "send", "inbox", "knowledge")
 _LAST_COMMANDS = ("member", "status", "web", "doctor", "uninstall")
 
 
@@ -94,7 +94,7 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 def list_hidden_commands() -> list[str]:
     """Return the commands that `peer help --all` omits: itself, and those that programs start."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    return sorted({"help", "mcp", *_TURN_COMMANDS, *names} - _get_summaries().keys())
+    return sorted({"help", "mcp", "tick", *_TURN_COMMANDS, *names} - _get_summaries().keys())
 
 
 def _get_summaries() -> dict[str, str]:
@@ -154,7 +154,7 @@ class RootGroup(click.Group):
         """Return an error that suggests the names of the commands that may be meant."""
         from difflib import get_close_matches
 
-        names = list(_get_summaries())
+        names = [*_get_summaries(), "tick"]
         # Searching the subcommands imports all of them, which an obvious typo does not justify.
         if not get_close_matches(name, names, cutoff=0.75):
             nouns = [noun for noun in names if name in self._list_subcommands(ctx, noun)]
@@ -205,7 +205,7 @@ cli = RootGroup(
         "peer demo",
         "peer setup",
         'peer agent add research ~/agents/research --role "Tracks prices"',
-        'peer send research "What does Birch charge?" --wait answer',
+        "peer chat research",
         "peer member invite server --mine",
         title="First steps:",
     ),

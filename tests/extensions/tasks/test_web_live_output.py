@@ -8,10 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.home.version import PEER_COMMAND
 from tests.journeys.team import Account
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 from tests.support.processes import ChildProcess
 from tests.support.repositories import run_git
+from tests.support.terminal import open_terminal
 
 pytestmark = pytest.mark.posix
 
@@ -69,3 +71,22 @@ def test_terminal_prints_each_line_once_while_the_task_runs(
     for text in (screen.read_text(), laptop("task", "log", task_id).stdout):
         steps = [line.split()[0] for line in text.splitlines() if line.endswith(" copper")]
         assert steps == ["first", "second", "third"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("backend", ["folder"])
+def test_attached_terminal_shows_output_sends_a_note_and_cancels(
+    running: tuple[Account, str], tmp_path: Path
+) -> None:
+    laptop, task_id = running
+    command = [*PEER_COMMAND, "task", "attach", task_id]
+    with open_terminal(command, laptop.base, laptop.environment, columns=80) as terminal:
+        terminal.wait_for_text("first copper")
+        terminal.submit("and the tin")
+        (tmp_path / "first").touch()
+        terminal.wait_for_text("second copper")
+        assert wait_until(lambda: laptop.show_task(task_id)["notes"])[0]["text"] == "and the tin"
+        terminal.press("C-c", "y")
+        laptop.wait_for_state(task_id, "cancelled")
+        terminal.press("C-d")
+        terminal.wait_for_exit()

@@ -148,8 +148,8 @@ def read_log(
 ) -> Result[list[str]]:
     """Print the last lines of a task's log, or follow it live.
 
-    With --follow, another peer sends its output while you watch. Each line that you type at a
-    terminal is sent to the agent as a note, and Ctrl-C leaves the task running.
+    With --follow, another peer sends its output while you watch. Ctrl-C leaves the task running.
+    To talk to its agent too, use `peer task attach`.
 
     Args:
         lines: Number of lines.

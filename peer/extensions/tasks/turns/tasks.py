@@ -23,11 +23,10 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.peers import open_host
-from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.outcomes import await_outcome, list_outcomes
-from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.extensions.tasks.budgets import limits as budgets
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work

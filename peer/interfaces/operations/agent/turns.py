@@ -330,7 +330,7 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
     if turns:
         yield output.dim(f"for a turn's details: peer agent log {name} {turns[-1].id}")
     else:
-        yield f'No turns yet; start one with `peer send {name} "Hello" --wait answer`'
+        yield f"No turns yet; start one with `peer chat {name}`"
 
 
 def _list_changes(turn: TurnSummary) -> Iterator[str]:

@@ -23,8 +23,8 @@ from tests.extensions.engines.programs.programs.claude import open_claude
 from tests.extensions.engines.programs.programs.codex import open_codex
 from tests.extensions.engines.programs.programs.gemini import open_gemini
 from tests.extensions.engines.programs.programs.opencode import open_opencode
-from tests.extensions.engines.programs.programs.terminal import TIMEOUT_S, Terminal
 from tests.support.polling import WaitTimeoutError, pause, wait_until
+from tests.support.terminal import TIMEOUT_S, Terminal
 
 _OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
     "claude": open_claude,

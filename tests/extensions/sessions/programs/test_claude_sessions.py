@@ -27,7 +27,7 @@ from tests.extensions.engines.programs.model import (
 )
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.programs.claude import open_claude
-from tests.extensions.engines.programs.programs.terminal import TIMEOUT_S, create_project
+from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.extensions.engines.programs.team import (
     OpenAgent,
     Responder,
@@ -35,6 +35,7 @@ from tests.extensions.engines.programs.team import (
     list_sessions,
 )
 from tests.support.polling import pause
+from tests.support.terminal import TIMEOUT_S
 
 QUIET_PERIOD_S = 4  # Several times as long as a wake-up takes.
 Override = Callable[[ModelRequest], ModelResponse | None]

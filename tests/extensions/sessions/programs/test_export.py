@@ -20,9 +20,10 @@ from tests.extensions.engines.programs.model import (
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.programs.claude import open_claude
 from tests.extensions.engines.programs.programs.codex import open_codex
-from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
+from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.support.network import make_network
 from tests.support.polling import pause
+from tests.support.terminal import Terminal
 
 PASSWORD = "plumtree77"
 OPTIONS = [{"label": label, "description": "A rule."} for label in ("Half even", "Half up")]

@@ -19,9 +19,10 @@ from tests.extensions.engines.programs.programs.claude import open_claude
 from tests.extensions.engines.programs.programs.codex import open_codex
 from tests.extensions.engines.programs.programs.gemini import open_gemini
 from tests.extensions.engines.programs.programs.opencode import open_opencode
-from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
+from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, shell_call
 from tests.extensions.tasks.programs.support import run_task
+from tests.support.terminal import Terminal
 
 PROMPT = "Raise the tax rate."
 ERROR = "OperationalError: database is locked"

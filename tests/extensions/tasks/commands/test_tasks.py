@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -189,35 +190,22 @@ def test_failed_task_is_reported_until_it_is_dismissed_and_can_be_retried(peer: 
 
 
 @pytest.mark.integration
-def test_followed_log_forwards_typed_lines_as_notes_to_the_agent(peer: PeerCli) -> None:
+def test_attach_sends_piped_lines_as_notes_and_prints_the_result(peer: PeerCli) -> None:
     script = 'echo "heard: $1"; until [ -e ../../../go ]; do sleep 0.1; done'
     add_script_engine(peer, "clerk", script)
     task = peer("do", "count").stdout.strip()
-    leader, follower = os.openpty()
-    watching = ChildProcess(
-        peer.build_argv("task", "log", "--follow", task),
-        stdin=follower,
-        stdout=subprocess.PIPE,
-        text=True,
-        stderr=subprocess.DEVNULL,
-        env=peer.environment,
-        cwd=peer.base,
-    )
     wait_until(lambda: "heard" in peer("task", "log", task).stdout)
-    os.write(leader, b"and the tin\n")
-    wait_until(lambda: show_task(peer, task)["notes"])
-    (peer.get_peer_dir("core") / "go").touch()
-    stdout, _ = watching.communicate(timeout=TIMEOUT_S)
-    assert watching.returncode == 0
-    assert "heard: count" in stdout
-    assert stdout.rstrip().endswith(f"peer task show {task[:8]}`")
+    peer("task", "attach", task, stdin="as the user\n", env={"GEMINI_CLI": "1"}, code=6)
+    with ThreadPoolExecutor(1) as pool:
+        attached = pool.submit(peer, "task", "attach", task, stdin="and the tin\n")
+        wait_until(lambda: show_task(peer, task)["notes"])
+        (peer.get_peer_dir("core") / "go").touch()
+    assert "heard: count" in attached.result().stdout
     details = show_task(peer, task)
     # An engine without sessions gets the whole prompt again.
     assert "heard: count" in details["result"]
     assert "and the tin" in details["result"]
     assert [(row["text"], row["delivered"]) for row in details["notes"]] == [("and the tin", True)]
-    os.close(leader)
-    os.close(follower)
 
 
 @pytest.mark.integration

@@ -10,7 +10,7 @@ group = PackageGroup(
     __doc__,
     examples=[
         "peer task list",
-        "peer task log k3vab2c7 --follow",
+        "peer task attach k3vab2c7",
         "peer task diff",
         "peer task merge",
     ],

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from itertools import count
-from queue import SimpleQueue
-from threading import Thread
 
 import click
 
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.formatting.tasks import describe_task_state
-from peer.extensions.tasks.operations.task import get_task, read_log, tell_task
+from peer.extensions.tasks.operations.task import get_task, read_log
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.transfer import live_output
@@ -23,7 +20,6 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_id
-from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 _INITIAL_LINES = 20
@@ -49,8 +45,6 @@ group.add_command(build_command(read_log, _show_log))
 def follow_task(invocation: Invocation, peer: LocalPeer, task_id: str) -> None:
     """Print a task's log live until the task finishes, needs review or Ctrl-C is pressed.
 
-    Lines typed at a terminal are sent to the task's agent as notes.
-
     Args:
         invocation: Selects the output format.
         peer: The peer that stores the task.
@@ -58,11 +52,6 @@ def follow_task(invocation: Invocation, peer: LocalPeer, task_id: str) -> None:
     """
     task = get_task(peer, task_id)
     log = LogFollower(task.details["folder"])
-    input_lines = _start_stdin_reader()
-    if is_terminal(sys.stdin) and task.state == "running" and task.agent:
-        output.print_note(
-            "lines that you type are sent to the agent; Ctrl-C stops watching, not the task"
-        )
     last_state = ""
     warning = None
     was_current = True
@@ -82,9 +71,6 @@ def follow_task(invocation: Invocation, peer: LocalPeer, task_id: str) -> None:
             if (state := describe_task_state(task)) != last_state:
                 last_state = state
                 output.print_note(f"{task.id[: output.ID_CHARS]}  {state}")
-            while not input_lines.empty():
-                if text := input_lines.get().strip():
-                    tell_task(peer, task.id, text)
             sleep_ms(_POLL_INTERVAL_MS)
     except KeyboardInterrupt:
         output.print_note(f"{task.id[: output.ID_CHARS]} continues in the background")
@@ -106,16 +92,3 @@ def _request_output(peer: LocalPeer, task_id: str, *, was_current: bool) -> bool
     if was_current and not is_current:
         output.print_note(live_output.describe_delay(peer, task))
     return is_current
-
-
-def _start_stdin_reader() -> SimpleQueue[str]:
-    """Return a queue that a background thread fills with the lines typed at a terminal."""
-    lines: SimpleQueue[str] = SimpleQueue()
-
-    def read() -> None:
-        for line in sys.stdin:
-            lines.put(line)
-
-    if is_terminal(sys.stdin):
-        Thread(target=read, daemon=True).start()
-    return lines

@@ -232,4 +232,4 @@ def _format_added(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
         yield "it starts by itself once you run this where the steward's key is:"
         yield f"  {added.admit_command}"
     else:
-        yield f'next: peer send {name} "What can you do?" --wait answer'
+        yield f"next: peer chat {name}"

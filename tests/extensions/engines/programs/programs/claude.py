@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.extensions.engines.programs.model import FakeModel
 from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
+from tests.support.terminal import Terminal, open_terminal
 
 PROMPT_SIGN = "❯"
 

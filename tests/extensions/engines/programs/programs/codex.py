@@ -12,8 +12,8 @@ import tomlkit
 
 from tests.extensions.engines.programs.model import FakeModel
 from tests.extensions.engines.programs.programs.account import CODEX, AgentAccount
-from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
 from tests.support.polling import pause
+from tests.support.terminal import Terminal, open_terminal
 
 PROMPT_TEXT = "Ask Codex to do anything"
 _HOOK_DIALOG_TEXT = "Hooks need review"

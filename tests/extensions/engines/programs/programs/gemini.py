@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.extensions.engines.programs.model import FakeModel
 from tests.extensions.engines.programs.programs.account import AgentAccount, build_gemini_variables
-from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
+from tests.support.terminal import Terminal, open_terminal
 
 
 def prepare_gemini(account: AgentAccount, directory: Path, model: FakeModel) -> dict[str, str]:

@@ -12,7 +12,7 @@ from tests.extensions.engines.programs.programs.account import (
     AgentAccount,
     build_opencode_config,
 )
-from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
+from tests.support.terminal import Terminal, open_terminal
 
 
 def build_opencode_environment(account: AgentAccount, model: FakeModel) -> dict[str, str]:

@@ -1,0 +1,118 @@
+"""Render the parts of a conversation as lines for a terminal (TERM-1).
+
+Untrusted text is sanitized, wrapped and put behind a margin. Only this program writes in the first
+column, where the frame of a request is, so no message can look like a request.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from collections import Counter
+from collections.abc import Iterator
+
+import click
+from markdown_it import MarkdownIt
+from rich.console import Console
+from rich.markdown import Markdown
+from rich.theme import Theme
+
+from peer.interfaces.formatting.hints import complete_hints
+from peer.interfaces.formatting.output import MARGIN, bold, dim, sanitize_line, sanitize_text
+from peer.interfaces.formatting.terminal import MIN_COLUMNS, display_width, wrap_advice, wrap_line
+from peer.trust.approvals.store import Approval
+
+MAX_MARKDOWN_CHARS = 50_000
+# These rules hide text or an address, or decode characters after they were sanitized.
+_UNSAFE_RULES = ("autolink", "entity", "html_block", "html_inline", "image", "reference")
+_PARSER = MarkdownIt().enable("table").disable(_UNSAFE_RULES)
+# The defaults have a black background, which does not suit a light terminal.
+_THEME = Theme({"markdown.code": "cyan", "markdown.code_block": "none"})
+_WORD = re.compile(r"[^\W_]+")
+
+
+def render_text(text: str, columns: int | None, margin: str = MARGIN) -> list[str]:
+    """Return untrusted text literally, behind a margin, and wrapped unless `columns` is None."""
+    width = columns and columns - len(click.unstyle(margin))
+    return [margin + row for line in _sanitize(text).split("\n") for row in wrap_line(line, width)]
+
+
+def render_markdown(text: str, columns: int | None) -> list[str]:
+    """Return untrusted Markdown behind the margin, with the address after each link.
+
+    The text is shown literally if `columns` is None, or if formatting would lose or change a word,
+    as in a table that is too wide or in `2*3*4`.
+    """
+    rows = None
+    if columns is not None and len(text) <= MAX_MARKDOWN_CHARS:
+        rows = _format_markdown(_sanitize(text), max(columns - len(MARGIN), MIN_COLUMNS))
+    margin = dim(MARGIN)
+    return [margin + row for row in rows] if rows else render_text(text, columns, margin)
+
+
+def _sanitize(text: str) -> str:
+    return sanitize_text(text.replace("\r\n", "\n"))
+
+
+def _format_markdown(text: str, width: int) -> list[str] | None:
+    """Return the styled rows of sanitized Markdown, or None if they would misrepresent it."""
+    markdown = Markdown("", code_theme="ansi_light", hyperlinks=False)
+    markdown.parsed = _PARSER.parse(text)
+    words = Counter(_WORD.findall(text))
+    for token in markdown.parsed:
+        if token.type == "fence":
+            words.subtract(_WORD.findall(token.info)[:1])  # This names the language.
+        for child in token.children or ():
+            if child.type == "softbreak":  # In a chat, a line break is meant as one.
+                child.type = "hardbreak"
+    file = io.StringIO()
+    console = Console(
+        file=file, width=width, height=1, color_system="standard", legacy_windows=False
+    )
+    with console.use_theme(_THEME):
+        console.print(markdown)
+    rows: list[str] = []
+    for row in file.getvalue().split("\n"):
+        if click.unstyle(row).strip():
+            rows.append(row.rstrip(" "))
+        elif rows and rows[-1]:
+            rows.append("")
+    plain = list(map(click.unstyle, rows))
+    words.subtract(_WORD.findall("\n".join(plain)))
+    return None if +words or any(display_width(row) > width for row in plain) else rows[:-1]
+
+
+def render_notice(text: str, columns: int | None) -> list[str]:
+    """Return a statement of this program, whose suggested commands can be pasted."""
+    return wrap_advice(complete_hints(f"- {sanitize_line(text)}"), columns)
+
+
+def render_request(request: Approval, code: str, columns: int | None) -> list[str]:
+    """Return all of a request in a frame, with the commands that decide it.
+
+    Args:
+        request: The open request.
+        code: The argument of those commands, or "" to suggest `peer approve` instead.
+        columns: The width of the terminal, or None.
+    """
+    top, side, bottom = (click.style(mark, fg="yellow") for mark in ("┏━ ", "┃ ", "┗━"))
+    lines = ["", top + bold("Your decision")]
+    lines += render_text(sanitize_line(request.summary), columns, side)
+    lines += render_text(request.text.rstrip("\n"), columns, side + dim(MARGIN))
+    for note in filter(None, (*request.notes, request.obstacle)):
+        lines += render_text(sanitize_line(note), columns, side)
+    for choice in _list_choices(request, code):
+        lines += render_text(choice, columns, side)
+    return [*lines, bottom]
+
+
+def _list_choices(request: Approval, code: str) -> Iterator[str]:
+    yield ""
+    if not code:
+        yield complete_hints(f"run `peer approve {request.id}`, or add --deny")
+        return
+    if not request.obstacle:
+        yield f"/approve {code}        approve exactly this"
+        if scope := request.details.get("lasting"):
+            yield f"/always {code}         approve {sanitize_line(scope)}"
+    yield f"/deny {code} [REASON]  deny it"

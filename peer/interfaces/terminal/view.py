@@ -1,0 +1,429 @@
+"""Show a conversation in a terminal, or lead it line by line through a pipe.
+
+A `Conversation` is the source, such as an agent or a task. The view polls it for new entries, and
+confirms each only after it was written out.
+
+A request is decided with a random code, which is drawn when the request is printed and stands for
+that content. Text that was typed ahead, or that an agent has suggested, cannot know it (TERM-2).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from queue import Empty
+from typing import Literal, NamedTuple
+
+import click
+
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import WatchdogShare
+from peer.home.storage.paths import expand_user_path
+from peer.home.text import JsonModel, Row, format_count
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.hints import complete_hints
+from peer.interfaces.terminal import rendering
+from peer.interfaces.terminal.editor import Editor, Status, UserInput
+from peer.platform.terminal import is_terminal
+from peer.service.tick.request import request_tick
+from peer.trust.approvals.decisions import decide, find_approval
+from peer.trust.approvals.store import Approval
+from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
+from soma_protocol.records import record
+
+__all__ = ["Conversation", "Entry", "Status", "Update", "run_view"]
+
+POLL_INTERVAL_MS = 200
+SYNC_INTERVAL_MS = 1_000
+REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new entry.
+CODE_DIGITS = 4
+_COMMAND = re.compile(r"(/[a-z]+)(?: +(.*))?")
+_COMMANDS = {
+    "/attach FILE": "Send a file with your next message",
+    "/detach": "Drop the files that you have attached",
+    "/save NUMBER [DIR]": "Save a message's files, by default in this directory",
+    "/approve [CODE]": "Approve a request, or show the open ones again",
+    "/always CODE": "Approve for good, if the request offers that",
+    "/deny CODE [REASON]": "Deny a request",
+    "/help": "List the commands and keys",
+    "/exit": "Leave; the work continues",
+}
+_KEYS = {
+    "Alt-Enter, \\ Enter": "Begin a new line",
+    "Up, Down": "Recall what you have typed",
+    "Ctrl-C": "Offer to cancel the work, or else clear the line",
+    "Ctrl-D": "Leave; the work continues",
+}
+
+
+@record
+class Entry(JsonModel):
+    """A part of the transcript.
+
+    Attributes:
+        kind: `sent` is the user's text, `received` and `question` are Markdown, `step` is a line of
+            the running work, and `notice` is a statement of this program.
+        text: Its text, which the view sanitizes.
+        sender: The author of a message.
+        id: The ID of a message, or "".
+        at: Its time in ISO 8601, or "".
+        attachments: Its files, each with `name` and `size` in bytes.
+    """
+
+    kind: Literal["sent", "received", "question", "step", "notice"]
+    text: str
+    sender: str = ""
+    id: str = ""
+    at: str = ""
+    attachments: Sequence[Row] = ()
+
+
+class Update(NamedTuple):
+    """The entries since the previous poll, the present status, and all open requests."""
+
+    entries: Sequence[Entry]
+    status: Status
+    requests: Sequence[Approval] = ()
+
+
+class Conversation(ABC):
+    """The other side of the view. Each method may raise `SomaError`.
+
+    Attributes:
+        host: The peer of the user's machine.
+        title: The line with which the view begins.
+        commands: The slash commands that apply, or None for all.
+    """
+
+    commands: Sequence[str] | None = None
+
+    def __init__(self, host: LocalPeer, title: str) -> None:
+        self.host = host
+        self.title = title
+
+    @abstractmethod
+    def poll(self) -> Update:
+        """Return the news, including the user's own messages. The first call adds the history."""
+
+    @abstractmethod
+    def send(self, text: str, paths: Sequence[str], question: str) -> None:
+        """Send a text with local files, as the answer to `Status.question` unless that is ""."""
+
+    @abstractmethod
+    def cancel(self) -> str:
+        """Cancel the current work, and describe the outcome."""
+
+    @abstractmethod
+    def is_settled(self, *, is_input_over: bool) -> bool:
+        """Return whether a script may send its next line, or exit, as of the latest poll.
+
+        Raises:
+            SomaError: The work has failed, or needs the user.
+        """
+
+    def mark_shown(self, ids: Sequence[str]) -> None:  # noqa: B027 - optional for a subclass
+        """Record that the messages and requests with these IDs were written out."""
+
+    def save_files(self, id: str, directory: str) -> list[str]:
+        """Save the files of the entry with an ID in a directory, and return their paths."""
+        raise NotFoundError(f"{id} has no file to save in {directory}")
+
+
+def is_interactive(options: output.OutputOptions) -> bool:
+    """Return whether the view gets an editor, for which it needs a capable terminal."""
+    is_capable = os.environ.get("TERM") != "dumb" and not options.json
+    return is_capable and is_terminal(sys.stdin) and is_terminal(sys.stdout)
+
+
+def run_view(options: output.OutputOptions, conversation: Conversation) -> None:
+    """Lead a conversation until the user leaves, or until stdin ends and the work is settled.
+
+    Raises:
+        SomaError: Without an editor, the work has failed, has timed out or needs the user.
+    """
+    if is_interactive(options):
+        _TerminalView(conversation).run()
+    else:
+        _PipeView(conversation, options).run()
+
+
+def _render_entry(entry: Entry, save_hint: str, columns: int | None) -> Iterator[str]:
+    if entry.kind == "notice":
+        yield from rendering.render_notice(entry.text, columns)
+        return
+    if entry.kind == "step":
+        yield from map(output.dim, rendering.render_text(entry.text, columns, "  · "))
+        return
+    name = output.sanitize_line(entry.sender) + (" asks" if entry.kind == "question" else "")
+    colour = "green" if entry.kind == "sent" else "cyan"
+    yield ""
+    yield f"{click.style(name, fg=colour, bold=True)}  {output.dim(_format_time(entry.at))}"
+    if entry.kind == "sent":
+        yield from rendering.render_text(entry.text, columns, output.dim("  > "))
+    else:
+        yield from rendering.render_markdown(entry.text, columns)
+    for file in entry.attachments:
+        label = f"{output.sanitize_line(file['name'])}  {output.format_size(file['size'])}"
+        yield from rendering.render_text(label, columns, "  + ")
+    if entry.attachments and entry.kind != "sent":
+        yield from rendering.render_notice(f"to save: {save_hint}", columns)
+
+
+def _format_time(at: str) -> str:
+    with suppress(ValueError, OverflowError, OSError):  # The sender chooses the time.
+        return f"{datetime.fromisoformat(at).astimezone():%b %d %H:%M}"
+    return ""
+
+
+class _PipeView:
+    """Sends each line of stdin literally, and waits for its outcome. It decides no request."""
+
+    def __init__(self, conversation: Conversation, options: output.OutputOptions) -> None:
+        self._conversation = conversation
+        self._options = options
+        self._unconfirmed: list[Entry] = []
+        self._request_ids: set[str] = set()
+        self._warning = ""
+        self._question = ""
+
+    def run(self) -> None:
+        try:
+            self._show_news()
+            for data in sys.stdin.buffer:
+                if text := data.decode("utf-8-sig", "surrogateescape").rstrip():
+                    self._conversation.send(text, (), self._question)
+                    self._wait(is_input_over=False)
+            self._wait(is_input_over=True)
+        finally:
+            if self._options.json:
+                output.print_json(self._unconfirmed)
+                self._confirm()
+
+    def _wait(self, *, is_input_over: bool) -> None:
+        clock = self._conversation.host.clock
+        news_ms = clock.monotonic_ms()
+        while True:
+            if self._show_news():
+                news_ms = clock.monotonic_ms()
+            if self._conversation.is_settled(is_input_over=is_input_over):
+                return
+            if clock.monotonic_ms() - news_ms > REPLY_TIMEOUT_MS:
+                raise TimedOutError(
+                    f"nothing has arrived for {REPLY_TIMEOUT_MS // 60_000} minutes",
+                    "nothing was cancelled, so run this command later without input",
+                )
+            sleep_ms(SYNC_INTERVAL_MS // 2)
+
+    def _show_news(self) -> bool:
+        if (warning := request_tick(self._conversation.host)) != self._warning:
+            output.print_warning(warning)
+        update = self._conversation.poll()
+        self._warning, self._question = warning, update.status.question
+        self._unconfirmed += update.entries
+        if not self._options.json:
+            for entry in update.entries:
+                hint = f"peer message show {entry.id[: output.ID_CHARS]} --save ."
+                is_progress = entry.kind in ("sent", "step", "notice")
+                columns = output.get_terminal_width(err=is_progress)
+                click.echo("\n".join(_render_entry(entry, hint, columns)), err=is_progress)
+            self._confirm()
+        for request in update.requests:
+            if request.id not in self._request_ids:
+                self._request_ids.add(request.id)
+                lines = rendering.render_request(request, "", output.get_terminal_width(err=True))
+                click.echo("\n".join(lines), err=True)
+        return bool(update.entries)
+
+    def _confirm(self) -> None:
+        output.ensure_output_written()
+        if ids := [entry.id for entry in self._unconfirmed if entry.id]:
+            self._conversation.mark_shown(ids)
+        self._unconfirmed = []
+
+
+class _TerminalView:
+    """Prints the transcript above an editor, and carries out the user's input."""
+
+    def __init__(self, conversation: Conversation) -> None:
+        self._conversation = conversation
+        self._host = conversation.host
+        self._commands = {
+            usage: summary
+            for usage, summary in _COMMANDS.items()
+            if conversation.commands is None or usage.split()[0] in conversation.commands
+        }
+        self._editor = Editor(self._commands)
+        self._status = Status()
+        self._requests: dict[str, Approval] = {}  # The open ones that were printed, by code.
+        self._used_codes: set[str] = set()
+        self._paths: list[str] = []  # The files for the next message.
+        self._file_ids: list[str] = []  # The entries that `/save` numbers from 1.
+        self._next_sync_ms = 0
+        self._is_open = True
+
+    def run(self) -> None:
+        if isinstance(share := self._host.raw_share, WatchdogShare):
+            share.on_fatal_stall = lambda _: self._editor.close()
+        title = output.sanitize_line(self._conversation.title)
+        for row in rendering.render_text(title, self._editor.columns, "  "):
+            click.echo(output.bold(row))
+        click.echo(
+            output.dim("  /help lists the commands. Ctrl-C offers to cancel. Ctrl-D leaves.")
+        )
+        with self._editor.open():
+            while self._is_open:
+                self._refresh()
+                try:
+                    self._handle(self._editor.inputs.get(timeout=POLL_INTERVAL_MS / 1000))
+                except Empty:
+                    continue
+                except SomaError as error:
+                    self._notify(str(error))
+        if self._paths:
+            self._notify(f"not sent: {self._list_files()}")
+        if self._status.work:
+            self._notify(f"leaving does not cancel {self._status.work}")
+
+    def _refresh(self) -> None:
+        """Print the news and update the status. An error is shown there for as long as it lasts."""
+        try:
+            if (now_ms := self._host.clock.monotonic_ms()) >= self._next_sync_ms:
+                self._next_sync_ms = now_ms + SYNC_INTERVAL_MS
+                request_tick(self._host, in_background=True)
+            self._show(self._conversation.poll())
+        except SomaError as error:
+            self._status = Status(output.sanitize_line(str(error)))
+        hints = [output.sanitize_line(self._status.hint)]
+        if outage := self._host.home.problems.get_outage():
+            hints = [output.sanitize_line(f"Messages wait: {outage.text}")]
+        if self._requests:
+            hints.append(f"{format_count(len(self._requests), 'request')} to decide: see /approve")
+        if self._paths:
+            hints.append(f"Attached: {self._list_files()}")
+        text = complete_hints(self._status.text)
+        self._editor.show_status(self._status._replace(text=text, hint="\n".join(hints)))
+
+    def _show(self, update: Update) -> None:
+        self._status = update.status
+        columns = self._editor.columns
+        lines: list[str] = []
+        ids = [entry.id for entry in update.entries if entry.id]
+        for entry in update.entries:
+            if entry.attachments and entry.kind != "sent":
+                self._file_ids.append(entry.id)
+            lines += _render_entry(entry, f"/save {len(self._file_ids)} [DIR]", columns)
+        current = {_identify(request): request for request in update.requests}
+        for code, request in list(self._requests.items()):
+            if current.pop(_identify(request), None) is None:
+                del self._requests[code]
+                text = f"request {code} was decided elsewhere, withdrawn or changed"
+                lines += rendering.render_notice(text, columns)
+        for request in current.values():
+            self._requests[code := self._draw_code()] = request
+            lines += rendering.render_request(request, code, columns)
+            ids.append(request.id)
+        if lines:
+            self._editor.print_lines(lines)
+            output.ensure_output_written()
+        if ids:
+            self._conversation.mark_shown(ids)
+
+    def _draw_code(self) -> str:
+        """Return a random code that this view has never used. A collision makes it longer."""
+        code = ""
+        while len(code) < CODE_DIGITS or code in self._used_codes:
+            code += str(int.from_bytes(self._host.entropy.random_bytes(4)) % 10)
+        self._used_codes.add(code)
+        return code
+
+    def _handle(self, typed: UserInput) -> None:
+        if typed.action == "leave":
+            self._leave()
+        elif typed.action == "cancel":
+            self._refresh()
+            if typed.status.work != self._status.work:
+                raise UsageError(f"{typed.status.work} is over, so nothing was cancelled")
+            self._editor.show_status(Status(f"Cancelling {typed.status.work}…"))
+            self._notify(self._conversation.cancel())
+        elif match := _COMMAND.fullmatch(typed.text):
+            self._run_command(match[1], match[2] or "")
+        else:
+            self._conversation.send(typed.text, self._paths, typed.status.question)
+            self._paths = []
+
+    def _run_command(self, name: str, argument: str) -> None:
+        if not any(usage.split()[0] == name for usage in self._commands):
+            raise UsageError(f"{name} is no command", "see /help, or start a message with a space")
+        handlers: dict[str, Callable[[str], None]] = {
+            "/attach": self._attach,
+            "/detach": lambda _: self._paths.clear(),
+            "/save": self._save,
+            "/approve": partial(self._decide, approve=True),
+            "/always": partial(self._decide, approve=True, always=True),
+            "/deny": partial(self._decide, approve=False),
+            "/help": lambda _: self._print_help(),
+            "/exit": lambda _: self._leave(),
+        }
+        handlers[name](argument)
+
+    def _leave(self) -> None:
+        self._is_open = False
+
+    def _print_help(self) -> None:
+        rows = (self._commands | _KEYS).items()
+        self._editor.print_lines(["", *(f"  {usage:21}{summary}" for usage, summary in rows)])
+
+    def _attach(self, argument: str) -> None:
+        if not os.path.isfile(path := _parse_path(argument)):
+            raise UsageError(f"{argument!r} is not a file", "use /attach FILE; Tab completes it")
+        self._paths.append(path)
+
+    def _list_files(self) -> str:
+        return output.sanitize_line(", ".join(map(os.path.basename, self._paths)))
+
+    def _save(self, argument: str) -> None:
+        number, _, directory = argument.partition(" ")
+        ids = {str(position): id for position, id in enumerate(self._file_ids, 1)}
+        if (id := ids.get(number or str(len(ids)))) is None:
+            raise UsageError("there is no such file", "use the /save command below its message")
+        for path in self._conversation.save_files(id, _parse_path(directory.strip() or ".")):
+            self._notify(f"saved {path}")
+
+    def _decide(self, argument: str, *, approve: bool, always: bool = False) -> None:
+        code, _, reason = argument.partition(" ")
+        if (shown := self._requests.get(code)) is None:
+            for each, request in self._requests.items():
+                lines = rendering.render_request(request, each, self._editor.columns)
+                self._editor.print_lines(lines)
+            remedy = "use a command from the frame" if self._requests else "no request is open"
+            raise UsageError("nothing was decided", remedy)
+        if approve and reason:
+            raise UsageError("an approval can have no condition", "remove the text, or use /deny")
+        current = find_approval(self._host, shown.id)
+        if _identify(current) != _identify(shown):
+            raise UsageError(f"request {code} is no longer open, so nothing was decided")
+        decided = decide(self._host, current, approve=approve, reason=reason, always=always)
+        del self._requests[code]
+        outcome = [] if decided.state == "sent" else [decided.state]
+        self._notify(f"request {code}: {'; '.join([*outcome, *decided.notes])}")
+
+    def _notify(self, text: str) -> None:
+        self._editor.print_lines(rendering.render_notice(text, self._editor.columns))
+
+
+def _identify(request: Approval) -> tuple[str, ...]:
+    """Return the values that must be the same for a decision as when the request was shown."""
+    return request.id, request.digest, request.text, request.sender, request.at, request.state
+
+
+def _parse_path(text: str) -> str:
+    """Return a typed path, or one that the terminal has quoted because it was dropped on it."""
+    spellings = (text, text.strip("'\""), re.sub(r"\\(.)", r"\1", text))
+    return next(filter(os.path.exists, map(expand_user_path, spellings)), text)
