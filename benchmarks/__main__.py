@@ -10,6 +10,7 @@ import sys
 BENCHMARKS = (
     "agents",
     "answer",
+    "chat",
     "memory",
     "commands",
     "copies",

@@ -39,10 +39,10 @@ TARGETS = (
 )
 
 
-class _Machine:
+class Machine:
     """A home with a network and idle agents, each with five routines. Its scheduler is a stub."""
 
-    def __init__(self, top: Path) -> None:
+    def __init__(self, top: Path, agent_count: int, script: str) -> None:
         self.top = top
         for name, exit_code in (("crontab", 0), ("systemctl", 1)):
             (top / name).write_text(f"#!/bin/sh\nexit {exit_code}\n")
@@ -55,15 +55,16 @@ class _Machine:
         (top / "user").mkdir()
         self.command = [os.path.join(os.path.dirname(sys.executable), "peer")]
         self.run("init", str(top / "net"), "--no-passphrase", "--every", "never")
-        for number in range(AGENTS):
+        for number in range(agent_count):
             name = f"agent{number}"
             (top / name).mkdir()
             (top / f"{name}-scans").mkdir()
             (top / name / "agent.toml").write_text(ROUTINES.format(scans=top / f"{name}-scans"))
-            self.run("agent", "add", name, str(top / name), "--run", ": > ../started", "--yes")
+            self.run("agent", "add", name, str(top / name), "--run", script, "--yes")
         self.run("tick")
 
     def run(self, *arguments: str) -> None:
+        """Run a `peer` command, which must succeed."""
         command = [*self.command, *arguments]
         subprocess.run(command, env=self.environment, check=True, capture_output=True)
 
@@ -89,10 +90,16 @@ def _time_python() -> float:
     return measure(lambda: subprocess.run([sys.executable, "-c", "pass"], check=True))
 
 
+def time_idle_python() -> float:
+    """Return the seconds of a start of Python, after earlier work has had time to end."""
+    time.sleep(PAUSE_SECONDS)
+    return _time_python()
+
+
 def run(rounds: int) -> None:
     """Print the time of the scheduled job, the delay of a turn, and the memory of the service."""
     with tempfile.TemporaryDirectory(prefix="agents-") as top:
-        machine = _Machine(Path(top))
+        machine = Machine(Path(top), AGENTS, ": > ../started")
         trials = {BARE: _time_python, JOB: lambda: measure(lambda: machine.run("tick"))}
         compare("The scheduled job", BARE, trials, [Target(JOB, at_most=JOB_BOUND)], rounds)
         with subprocess.Popen(
@@ -107,11 +114,7 @@ def run(rounds: int) -> None:
                 service.terminate()
 
 
-def _measure_service(machine: _Machine, service: psutil.Process, rounds: int) -> None:
-    def time_idle_python() -> float:
-        time.sleep(PAUSE_SECONDS)
-        return _time_python()
-
+def _measure_service(machine: Machine, service: psutil.Process, rounds: int) -> None:
     trials = {BARE: time_idle_python, START: machine.time_turn_start}
     compare("With the service", BARE, trials, [Target(START, at_most=START_BOUND)], rounds)
     time.sleep(PAUSE_SECONDS)
