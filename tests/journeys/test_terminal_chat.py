@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 import pytest
@@ -34,6 +35,12 @@ def turn(turn):
         return f"Got the {message.kind} {message.text}"
     return "NO_REPLY"
 """
+ABSENT_AT_ONCE = """\
+from peer.__main__ import main
+from peer.interfaces.terminal import view
+view.ABSENCE_MS = 0
+main()
+"""
 CASHIER = """\
 if [ -e refunded ]; then echo Counting the till; sleep 600; fi
 peer call shop POST /refunds --data '{"euros": 14}' >&2 && touch refunded && echo Refunded.
@@ -41,13 +48,14 @@ peer call shop POST /refunds --data '{"euros": 14}' >&2 && touch refunded && ech
 
 
 @contextmanager
-def open_chat(account: Account, name: str) -> Iterator[Terminal]:
-    command = [*PEER_COMMAND, "chat", name]
+def open_chat(
+    account: Account, name: str, program: Sequence[str] = PEER_COMMAND
+) -> Iterator[Terminal]:
+    command = [*program, "chat", name]
     with open_terminal(command, account.base, account.environment, columns=80) as terminal:
         terminal.wait_for_text("A message ")
         yield terminal
         assert max(len(line.rstrip()) for line in terminal.read_screen().splitlines()) <= 80
-        print(terminal.read_screen())
         terminal.press("C-d")
         terminal.wait_for_exit()
         assert "Traceback" not in terminal.read_screen()
@@ -93,8 +101,12 @@ def test_local_agent_exchanges_files_asks_back_and_proposes(laptop: Account) -> 
         terminal.submit(f"/approve {code}")
         wait_until(lambda: "Be kind" in (directory / "AGENTS.md").read_text())
     assert laptop("inbox", "--json").json == []
-    with open_chat(laptop, "clerk") as terminal:
+    with open_chat(laptop, "clerk", [sys.executable, "-c", ABSENT_AT_ONCE]) as terminal:
         terminal.wait_for_text("Got the answer Birch.")
+        laptop("send", "clerk", "Report.")
+        terminal.wait_for_text("Got the note Report.")
+        assert len(laptop("inbox", "--json").json) == 1
+    assert laptop("inbox", "--json").json == []
 
 
 @pytest.mark.parametrize("server", ["--mine"], indirect=True)
@@ -105,6 +117,7 @@ def test_agent_on_another_machine_is_approved_watched_and_cancelled(
     with serve_json(lambda _: (200, {})) as (url, requests):
         definition = f'run = "sh turn.sh"\n[connections.shop]\nurl = "{url}"\n'
         add_agent(server, "cashier", agent_toml=definition, turn_sh=CASHIER)
+        laptop("member", "admit", "cashier")
         server.start_daemon()
         with open_chat(laptop, "cashier") as terminal:
             terminal.submit("Refund it.")
@@ -120,7 +133,6 @@ def test_agent_on_another_machine_is_approved_watched_and_cancelled(
             terminal.wait_for_text("A message waits")
             terminal.press("C-c")
             terminal.wait_for_text("[y/N]")
-            print(terminal.read_screen())
             terminal.press("Enter")
             terminal.wait_for_text("A message waits")
             assert server("agent", "log", "cashier", "--json").json[-1]["outcome"] == "running"

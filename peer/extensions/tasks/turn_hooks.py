@@ -9,7 +9,11 @@ from typing import TYPE_CHECKING
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
-from peer.extensions.tasks.turns.task_records import compute_task_cost, describe_task, list_ended_tasks
+from peer.extensions.tasks.turns.task_records import (
+    compute_task_cost,
+    describe_task,
+    list_ended_tasks,
+)
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, TypedRow
 from peer.home.untrusted import quote_untrusted

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 
 from peer.agents.connections.store import CALL
 from peer.agents.files import open_attachments
+from peer.agents.live.presence import get_pace
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.status import AgentSummary, list_agents, open_agent_records
 from peer.agents.turns.limits import PAUSED_BY_USER
@@ -25,9 +25,11 @@ from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
 from peer.interfaces import conversation, sending
 from peer.interfaces.terminal.view import Conversation, Entry, Status, Update
+from peer.service.tick.receiving import fetch_presence
 from peer.trust.approvals.decisions import list_pending
+from peer.trust.approvals.kinds import request_update
 from peer.trust.approvals.store import Approval
-from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError
 
 HISTORY_MESSAGES = 10
 MAX_MESSAGES = 100  # Unread messages are shown up to this age.
@@ -35,6 +37,7 @@ _MAX_TURNS = 10
 _OUTPUT_LINES = 5
 _MAX_STEP_CHARS = 220
 _RELOAD_INTERVAL_MS = 1_000
+_FETCH_INTERVAL_MS = 3_000
 _HINTS = {
     "starts": "A message starts a turn.",
     "steers": "A message steers this turn.",
@@ -83,6 +86,9 @@ class AgentConversation(Conversation):
         self._requests: list[Approval] = []
         # A command's output usually becomes its answer, so it stays out of the transcript.
         self._output: deque[tuple[int, str]] = deque(maxlen=_OUTPUT_LINES)
+        self._next_fetch_ms = 0
+        self._open_turn = 0  # The turn that a cancellation would end.
+        self._last_step = ""
         self._sent_id = ""
         self._status = Status()
 
@@ -90,7 +96,7 @@ class AgentConversation(Conversation):
         """Return the new steps, messages and failures, and the open requests."""
         live = self._watch.poll()
         for step in live.steps:
-            text = one_line(step.text, _MAX_STEP_CHARS)
+            text = self._last_step = one_line(step.text, _MAX_STEP_CHARS)
             if step.kind == "output" and self._has_editor:
                 self._output.append((step.turn, text))
             else:
@@ -112,10 +118,9 @@ class AgentConversation(Conversation):
         self._entries.append(Entry("notice", text))
 
     def _reload(self, turn: int | None) -> None:
+        if not self._agent.is_local and self.host.clock.monotonic_ms() >= self._next_fetch_ms:
+            self._fetch_state()
         self._agent = find_agent(self.host, self._name)
-        if not self._agent.is_local:
-            with suppress(ShareError):  # The view reports an outage.
-                refresh_copies(self.host)
         self._load_turns()
         self._messages = conversation.list_conversation(self.host, self._name, MAX_MESSAGES)
         question = conversation.find_open_question(self.host, self._name, self._messages)
@@ -134,6 +139,16 @@ class AgentConversation(Conversation):
         self._entries[position:position] = [*earlier, *map(self._to_entry, new)]
         self._is_first_poll = False
         self._status = self._build_status(turn, question)
+
+    def _fetch_state(self) -> None:
+        """Read another machine's heartbeat and copy, for neither of which the service wakes."""
+        host = self.host
+        fetch_presence(host)
+        refresh_copies(host)
+        if host.home.received.count_ready_items():
+            request_update(host)
+        interval_ms = max(_FETCH_INTERVAL_MS, get_pace(host).poll_ms)
+        self._next_fetch_ms = host.clock.monotonic_ms() + interval_ms
 
     def _list_requests(self) -> list[Approval]:
         # The copy of another machine's request names its agent only at the start of its summary.
@@ -156,7 +171,9 @@ class AgentConversation(Conversation):
                 self._failed_turn_ids.add(turn.id)
                 is_open = turn.journal_id in self._open_journals
                 if not self._is_first_poll or (is_open and turn is self._turns[0]):
-                    self._entries.append(Entry("step", one_line(turn.error, _MAX_STEP_CHARS)))
+                    error = one_line(turn.error, _MAX_STEP_CHARS)
+                    if not (self._last_step and error.endswith(self._last_step)):
+                        self._entries.append(Entry("step", error))
                     outcome = "failed, and will be repeated" if is_open else "did not finish"
                     self._notify(f"turn {turn.id} {outcome}; {self._suggest_log(turn.id)}")
 
@@ -192,13 +209,15 @@ class AgentConversation(Conversation):
         text = agent.reason and f"{agent.name} cannot run: {agent.reason}"
         if agent.state == "offline":
             text += f"; start it, or run `peer agent move {agent.name} DIR`"
+        elif text and agent.state == "paused" and not agent.is_local:
+            text += f" (on {agent.machine})"
         return text
 
     def _build_status(self, turn: int | None, question: Message | None) -> Status:
         """Describe what the agent does, and what a message would do (TERM-3)."""
         name = self._name
         unfinished = next((t for t in self._turns if t.journal_id in self._open_journals), None)
-        number = turn or (unfinished and unfinished.id)
+        number = self._open_turn = turn or (unfinished.id if unfinished else 0)
         status = Status(work=f"turn {number} of {name}" if number else "")
         if obstacle := self._describe_obstacle():
             status = status._replace(text=obstacle, hint="A message waits until it can run.")
@@ -215,8 +234,8 @@ class AgentConversation(Conversation):
         self, turn: int | None, unfinished: TurnRecord | None, question: Message | None
     ) -> str:
         agent = self._agent
-        waiting = f"{format_count(agent.waiting_messages, 'message')} waiting for a turn"
-        if turn is not None or agent.state == "busy":
+        waiting = f"{format_count(agent.waiting_messages, 'message')} not taken up yet"
+        if turn is not None:
             return f"{agent.name} is working" + (f"; {waiting}" if agent.waiting_messages else "")
         if question or self._list_requests():
             return f"{agent.name} waits for you"
@@ -251,7 +270,10 @@ class AgentConversation(Conversation):
     def cancel(self) -> str:
         """Cancel the agent's turn, and return whether its machine has confirmed that."""
         self._version = None
-        return conversation.control_agents(self.host, "cancel", [self._name])[0].text
+        [outcome] = conversation.control_agents(self.host, "cancel", [self._name])
+        if outcome.is_applied:
+            self._failed_turn_ids.add(self._open_turn)  # Its end needs no further report.
+        return outcome.text
 
     def is_settled(self, *, is_input_over: bool) -> bool:
         """Return whether the latest message has its outcome, or the agent has asked back.

@@ -90,11 +90,13 @@ class Editor:
 
     Attributes:
         inputs: The user's actions, in order. The last one is `leave`.
+        key_count: The number of keys that the user has pressed.
     """
 
     def __init__(self, commands: Mapping[str, str]) -> None:
         """Create an editor that completes `commands`, which maps each usage to its summary."""
         self.inputs: SimpleQueue[UserInput] = SimpleQueue()
+        self.key_count = 0
         self._status = Status()
         self._offered_work = ""  # The work that `y` would cancel.
         self._remark = ""  # It replaces the hint until the text or the status changes.
@@ -112,6 +114,7 @@ class Editor:
         self._app: Application[None] = Application(
             self._build_layout(), key_bindings=self._bind_keys(), erase_when_done=True
         )
+        self._app.key_processor.before_key_press += self._count_key
 
     @property
     def columns(self) -> int:
@@ -219,6 +222,9 @@ class Editor:
         for key in ("n", "N", "escape", "enter"):
             keys.add(key, filter=is_offering)(self._dismiss)
         return keys
+
+    def _count_key(self, _: object) -> None:
+        self.key_count += 1
 
     def _press_enter(self, _: KeyPressEvent) -> None:
         if self._buffer.document.char_before_cursor == "\\" and self._buffer.cursor_position:

@@ -43,6 +43,7 @@ __all__ = ["Conversation", "Entry", "Status", "Update", "run_view"]
 POLL_INTERVAL_MS = 200
 SYNC_INTERVAL_MS = 1_000
 REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new entry.
+ABSENCE_MS = 300_000  # After so long without a key, a printed message may not have been read.
 CODE_DIGITS = 4
 _COMMAND = re.compile(r"(/[a-z]+)(?: +(.*))?")
 _COMMANDS = {
@@ -159,7 +160,8 @@ def _render_entry(entry: Entry, save_hint: str, columns: int | None) -> Iterator
         yield from rendering.render_notice(entry.text, columns)
         return
     if entry.kind == "step":
-        yield from map(output.dim, rendering.render_text(entry.text, columns, "  · "))
+        first, *rest = rendering.render_text(entry.text, columns, "    ")
+        yield from map(output.dim, [f"  · {first[4:]}", *rest])
         return
     name = output.sanitize_line(entry.sender) + (" asks" if entry.kind == "question" else "")
     colour = "green" if entry.kind == "sent" else "cyan"
@@ -265,6 +267,9 @@ class _TerminalView:
         self._used_codes: set[str] = set()
         self._paths: list[str] = []  # The files for the next message.
         self._file_ids: list[str] = []  # The entries that `/save` numbers from 1.
+        self._unconfirmed_ids: list[str] = []
+        self._key_count = 0
+        self._typed_at_ms = self._host.clock.wall_ms()
         self._next_sync_ms = 0
         self._is_open = True
 
@@ -286,6 +291,7 @@ class _TerminalView:
                     continue
                 except SomaError as error:
                     self._notify(str(error))
+        self._confirm()
         if self._paths:
             self._notify(f"not sent: {self._list_files()}")
         if self._status.work:
@@ -332,8 +338,17 @@ class _TerminalView:
         if lines:
             self._editor.print_lines(lines)
             output.ensure_output_written()
-        if ids:
-            self._conversation.mark_shown(ids)
+        self._unconfirmed_ids += ids
+        self._confirm()
+
+    def _confirm(self) -> None:
+        """Confirm the printed items, unless the user is away and should be notified (TERM-4)."""
+        now_ms = self._host.clock.wall_ms()
+        if has_typed := self._editor.key_count != self._key_count:
+            self._key_count, self._typed_at_ms = self._editor.key_count, now_ms
+        if self._unconfirmed_ids and (has_typed or now_ms - self._typed_at_ms < ABSENCE_MS):
+            self._conversation.mark_shown(self._unconfirmed_ids)
+            self._unconfirmed_ids = []
 
     def _draw_code(self) -> str:
         """Return a random code that this view has never used. A collision makes it longer."""
@@ -355,7 +370,10 @@ class _TerminalView:
         elif match := _COMMAND.fullmatch(typed.text):
             self._run_command(match[1], match[2] or "")
         else:
-            self._conversation.send(typed.text, self._paths, typed.status.question)
+            try:
+                self._conversation.send(typed.text, self._paths, typed.status.question)
+            except SomaError as error:
+                raise SomaError(f"not sent: {error}", "the Up key recalls your text") from error
             self._paths = []
 
     def _run_command(self, name: str, argument: str) -> None:

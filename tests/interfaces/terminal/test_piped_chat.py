@@ -42,7 +42,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 def chat(laptop: Machine, stdin: str, code: int = 0) -> list[str]:
     entries = laptop("chat", "books", "--json", stdin=stdin, code=code).json
-    return [entry["text"] for entry in entries if entry["sender"] == "books"]
+    return [entry["text"] for entry in entries if entry["from"] == "books"]
 
 
 def test_each_line_waits_for_its_outcome_which_becomes_read(laptop: Machine) -> None:

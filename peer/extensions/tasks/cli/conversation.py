@@ -95,7 +95,7 @@ class TaskConversation(Conversation):
         assert not paths, "`commands` offers no way to attach a file"
         task = self._task = get_task(self.host, self._task.id)
         if not self._takes_notes():
-            raise UsageError("not sent: its agent has stopped", f"see `peer task show {self._id}`")
+            raise UsageError("its agent has stopped", f"see `peer task show {self._id}`")
         # A question may ask for a permission, which an earlier text must not grant.
         if question and question == self._get_question():
             answer_task(self.host, task.id, text)

@@ -31,8 +31,8 @@ def command(invocation: Invocation, name: str) -> None:
     require_user(host.caller, "chat as the owner (agents use `peer send`)")
     if is_agent_home(host.home):
         raise UsageError(f"{host.name} is an agent, and cannot chat as the owner", "remove --as")
-    if get_authorization(host).get_host(name) != host.name:
-        request_tick(host)  # This machine may have slept, and not know the agent or its state.
+    if not get_authorization(host).get_host(name):
+        request_tick(host)  # Another machine may have added it since the last tick.
     agent = find_agent(host, name)
     with AgentWatch(host, name) as watch:
         has_editor = is_interactive(invocation)
