@@ -38,7 +38,7 @@ def take_turn(shop: Shop) -> list[tuple[str, str, list[str]]]:
     """Let the agent take any due turn, and return its messages' kinds, texts and histories."""
     seen: list[tuple[str, str, list[str]]] = []
 
-    def read(turn: Turn) -> str:
+    def read(turn: Turn[Peer]) -> str:
         seen.extend(
             (message.kind, message.text, [entry.text for entry in message.history])
             for message in turn.briefing.messages
@@ -54,7 +54,7 @@ def take_turn(shop: Shop) -> list[tuple[str, str, list[str]]]:
 def ask_laptop(shop: Shop) -> str:
     """Let a turn wait for the answer to a question to the laptop, and return the question's id."""
 
-    def ask(turn: Turn) -> str:
+    def ask(turn: Turn[Peer]) -> str:
         turn.ask("kay", "Which supplier?")
         return "I have asked you."
 
