@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing, suppress
 from datetime import datetime
 
 from peer.agents.live.presence import is_watched, list_shown
-from peer.agents.peers import open_hosted_agent
+from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.extensions.chat.mail import find_machine, list_mail
 from peer.extensions.chat.notifier_exchange import load_states
@@ -23,12 +23,12 @@ from peer.home.storage import state_keys
 from peer.interfaces.chat import ChatHooks, Notification, build_item_notification, quote_text
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.approvals import suggest_decision
-from peer.interfaces.views.models import ActionItem
+from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.trust.approvals.kinds import REMOTE_KIND, load_kind
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine
-from peer.trust.policy import list_own_machines
+from peer.trust.policy import list_own_machines, show
 from soma_protocol.errors import HomeError, UsageError
 
 GRACE_MS = 15_000  # For an open chat, or a waiting command, to show a message.
@@ -64,7 +64,13 @@ def list_notifications(
 
 def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) -> list[Notification]:
     # In a summarized list, items would disappear and return, and so be notified twice.
-    items = list_action_items(peer, summarize=False)
+    items = [
+        item
+        for item in list_action_items(peer, summarize=False)
+        if item.kind != "escalation" or get_authorization(peer).get_host(item.sender) != peer.name
+    ]
+    for agent in filter(is_active_agent, agents.values()):
+        items += _list_escalations(peer, agent)
     requests = {request.id: request for request in _list_shared_requests(peer)}
     entries, open_mail = [], {}
     for item in items:
@@ -84,6 +90,17 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
     return [*(entry._replace(item=open_mail.get(entry.key)) for entry in mail), *entries]
 
 
+def _list_escalations(peer: LocalPeer, agent: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the problems that a local agent has reported to a steward, who may be away."""
+    keys = {report.key for report in agent.home.escalations.list_sent()}
+    for problem in agent.home.problems.list_open():
+        if problem.key in keys:
+            text = f"{agent.name}: {show(peer, problem.text)}"
+            yield make_action_item(
+                peer, "escalation", problem.key, text, problem.remedy, problem.since_ms
+            )
+
+
 def _stands_for_message(peer: LocalPeer, item: ActionItem) -> bool:
     """Return whether an item is a question, or an alert that no health check keeps repeating."""
     message = find_message(peer, item.id or "") if item.kind == "message" else None
@@ -96,8 +113,8 @@ def _describe_item(peer: LocalPeer, item: ActionItem) -> Notification:
     entry = build_item_notification(item)._replace(is_urgent=kind in _URGENT_KINDS)
     if item.kind in _AGENT_KINDS:
         machine = find_machine(peer, item.subject)
-    elif item.kind in ("escalation", "message"):  # Only a steward hears of an agent's problems.
-        machine = peer.full_address(item.sender)
+    elif item.kind in ("escalation", "message"):
+        machine = find_machine(peer, item.sender)
     else:
         machine = peer.address
     if machine != peer.address and (item.kind == "message" or is_own_machine(peer, machine)):

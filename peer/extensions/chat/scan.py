@@ -119,7 +119,9 @@ def _summarize_home(peer: LocalPeer) -> str:
     from peer.interfaces.chat import ChatHooks  # A tick without targets does not load it.
 
     agents = [_summarize_agent(peer, folder) for folder in list_agent_folders(peer.folder)]
-    inputs = (_list_target_settings(peer), peer.settings[NOTIFY].quiet_hours, agents)
+    # A machine that has joined, or was restored, needs the targets before this one is closed.
+    epochs = sorted(row.epoch for row in peer.home.neighbours.all().values())
+    inputs = (_list_target_settings(peer), peer.settings[NOTIFY].quiet_hours, agents, epochs)
     digest = zlib.crc32(ascii(inputs).encode())
     updates = peer.home.state.get(NOTIFIER_UPDATES)
     news = [hooks.summarize_news(peer) for hooks in list_hooks(ChatHooks)]
@@ -133,7 +135,8 @@ def summarize_agent_home(home: Home, now_ms: int) -> str:
         " AND kind IN ('note', 'question', 'answer', 'alert')",
         now_ms - DAY_MS,
     )
-    return f"{row_id}:{zlib.crc32(home.state.get(state_keys.AGENT_STATUS) or b'')}"
+    problem_count = len(home.escalations.list_sent())
+    return f"{row_id}:{problem_count}:{zlib.crc32(home.state.get(state_keys.AGENT_STATUS) or b'')}"
 
 
 def _summarize_agent(peer: LocalPeer, folder: str) -> str:
