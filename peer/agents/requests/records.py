@@ -34,6 +34,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, format_minute, format_timestamp
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, NotFoundError, RuleError
 from soma_protocol.records import replace
@@ -82,12 +83,8 @@ def list_own_agents(host: LocalPeer) -> list[str]:
     roster = authorization.roster
     if roster is None or authorization.get_host(host.name):
         return []
-    return [
-        member.name
-        for member in roster.members
-        if member.active and member.host
-        if member.host == host.name or roster.have_same_user(host.name, member.host)
-    ]
+    machines = {host.name, *list_own_machines(host)}
+    return [member.name for member in roster.members if member.active and member.host in machines]
 
 
 class TeamRecords:

@@ -25,6 +25,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.message import Message
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import list_own_machines
 from soma_protocol.messages import Completion
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -147,17 +148,13 @@ class _Forest:
     def __init__(self, records: TeamRecords) -> None:
         self._records = records
         self._authorization = get_authorization(records.host)
+        self._machines = {records.host.name, *list_own_machines(records.host)}
         self._parents: dict[_Node, _Node | None] = {}
         self._shown: set[str] = set()
 
     def is_agent(self, name: str) -> bool:
         """Return whether a peer is the agent of any user."""
         return bool(self._authorization.get_host(name))
-
-    def _is_owner(self, name: str) -> bool:
-        host, roster = self._records.host.name, self._authorization.roster
-        is_same_user = name == host or bool(roster and roster.have_same_user(host, name))
-        return is_same_user and not self.is_agent(name)
 
     def find_root(self, node: _Node) -> _Node:
         """Return the first ancestor of a node. A forged cycle ends where it closes."""
@@ -280,7 +277,7 @@ class _Forest:
     def _describe_message(self, mail: Mail) -> Span:
         message = mail.message
         sender = message.sender if self.is_agent(message.sender) else message.sender_label
-        names = ("you" if self._is_owner(name) else name for name in (sender, message.to))
+        names = ("you" if name in self._machines else name for name in (sender, message.to))
         remarks = [] if message.kind in ("note", "question", "answer") else [message.kind]
         if message.trust in ("unknown", "compromised") and "@" not in message.sender:
             remarks.append(f"{message.trust} key")
@@ -347,7 +344,7 @@ class _Forest:
         """Add the state of a message that is not a cause of any visible turn."""
         asked = self._records.find_cause(message.sender, message.id, SILENCE)
         if asked and asked.state == "awaited" and not span.children:
-            span = replace(span, state=NEEDS_OWNER if self._is_owner(message.to) else "waiting")
+            span = replace(span, state=NEEDS_OWNER if message.to in self._machines else "waiting")
         elif message.kind == "question" and not span.children:
             span = replace(span, remarks=(*span.remarks, "no answer"))
         if not self.is_agent(message.to) or message.auto or message.kind == "answer":

@@ -181,7 +181,7 @@ def test_agent_of_another_owner_shows_only_its_answer(tmp_path: Path, monkeypatc
 
 def test_pages_of_the_list_leave_out_no_request(make_team) -> None:
     team = make_team(clerk=lambda turn: "Done.")
-    ids = []
+    ids: list[str] = []
     for number in range(7):
         team.clock.advance(1_000)
         ids += send_to_agent(team[OWNER], "clerk", f"Order {number}.").ids
