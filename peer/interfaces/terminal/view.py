@@ -35,6 +35,7 @@ from peer.platform.terminal import is_terminal
 from peer.service.tick.request import request_tick
 from peer.trust.approvals.decisions import decide, find_approval
 from peer.trust.approvals.store import Approval
+from peer.trust.policy import show
 from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
 from soma_protocol.records import record
 
@@ -308,7 +309,7 @@ class _TerminalView:
             self._status = Status(output.sanitize_line(str(error)))
         hints = [output.sanitize_line(self._status.hint)]
         if outage := self._host.home.problems.get_outage():
-            hints = [output.sanitize_line(f"Messages wait: {outage.text}")]
+            hints = [output.sanitize_line(f"Messages wait: {show(self._host, outage.text)}")]
         if self._requests:
             hints.append(f"{format_count(len(self._requests), 'request')} to decide: see /approve")
         if self._paths:

@@ -8,6 +8,8 @@ import pytest
 
 from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
+from peer.home.clock import SystemClock
+from soma_protocol import DAY_MS
 from tests.support.agent_machines import Machine, create_laptop
 
 pytestmark = pytest.mark.costly
@@ -85,3 +87,18 @@ def test_only_the_user_can_chat_and_only_with_an_agent(laptop: Machine) -> None:
     laptop("chat", "books", "--as", "books", stdin="Hello.", code=2)
     laptop("chat", "kay", stdin="Hello.", code=3)
     assert laptop.take_turn("books") == []
+
+
+def test_message_to_a_dead_machine_waits_and_suggests_the_move(
+    laptop: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TERM-3."""
+    server = laptop.invite("server", "--mine")
+    server.add_agent("stock")
+    laptop("member", "admit", "stock")
+    server("tick")
+    laptop("tick")
+    for name in ("wall_ms", "monotonic_ms"):
+        read = getattr(SystemClock, name)
+        monkeypatch.setattr(SystemClock, name, lambda clock, read=read: read(clock) + DAY_MS)
+    assert "peer agent move stock" in laptop("chat", "stock", stdin="Hello.", code=6).stderr

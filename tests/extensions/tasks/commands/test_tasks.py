@@ -384,3 +384,14 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
     assert waiting.returncode == 130
     assert f"peer task log --follow {task['id'][:8]}" in stderr
     wait_until(lambda: get_state(peer, task["id"]) == "done")
+
+
+@pytest.mark.integration
+def test_attach_shows_the_question_and_answers_it(peer: PeerCli) -> None:
+    script = """case $1 in *navy*) echo painted ;; *) echo '{"question": "Which?"}' ;; esac"""
+    add_script_engine(peer, "clerk", script)
+    task = peer("do", "paint").stdout.strip()
+    last = peer("task", "attach", task, "--json").json[-1]
+    assert (last["kind"], last["text"]) == ("question", "Which?")
+    entries = peer("task", "attach", task, "--json", stdin="navy\n").json
+    assert [entry["text"] for entry in entries if entry["kind"] == "received"] == ["painted"]
