@@ -264,10 +264,11 @@ def _list_left_out(host: LocalPeer, action: ControlAction) -> list[str]:
 
 def _control_remote_agent(host: LocalPeer, name: str | None, action: ControlAction) -> str:
     """Send a request to an agent of another machine and return its result, or else return ""."""
-    names = [agent.name for agent in list_agents(host) if agent.name == name and not agent.is_local]
-    if not names:
+    agent = next((agent for agent in list_agents(host) if agent.name == name), None)
+    # On the machine that an agent has left, a resume is meant to keep it, which is too late.
+    if agent is None or agent.is_local or (agent.has_moved_away and action == "resume"):
         return ""
-    [outcome] = control_agents(host, action, names)
+    [outcome] = control_agents(host, action, [agent.name])
     text = output.sanitize_line(outcome.text)
     if outcome.is_applied:
         return text
