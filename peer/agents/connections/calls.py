@@ -55,7 +55,7 @@ from peer.agents.connections.transport import (
     Transport,
 )
 from peer.agents.definition.config import Connection
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import READ, JournalStore
 from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.turns.succession import is_in_doubt
@@ -67,6 +67,8 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, Usa
 
 MAX_DATA_CHARS = 1_000_000
 MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in requests.
+MAX_RECORDED_READS = 50  # For each attempt.
+_READ_CHARS = 400
 _UNAUTHORIZED = 401
 _NO_REPLY = Reply("")
 _REWORDED = "it could repeat an earlier call of this request in other words"
@@ -85,6 +87,7 @@ class Attempt:
         repeatable_ids: Those of them for which it may have stopped waiting. An identical call is
             then its retry, and gets the recorded result once.
         has_pending_call: Whether it has been told to wait for one of them.
+        read_count: The number of its calls that change nothing.
     """
 
     turn_id: int
@@ -92,6 +95,7 @@ class Attempt:
     matched_ids: set[str] = field(default_factory=set)
     repeatable_ids: set[str] = field(default_factory=set)
     has_pending_call: bool = False
+    read_count: int = 0
 
 
 def open_transport(agent: LocalPeer, host: LocalPeer, connection: Connection) -> Transport:
@@ -159,7 +163,7 @@ class ConnectionClient:
         try:
             listing = self._connect()
             if is_read or self._is_read_only_tool(call, listing):
-                return CallResult("done", **self._send(call, "")._asdict())
+                return self._read(call, attempt)
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
         read_orders(agent)
@@ -171,6 +175,24 @@ class ConnectionClient:
         announce_calls(agent)
         result = _build_result(stored)
         return result._replace(images=reply.images, headers=reply.headers)
+
+    def _read(self, call: Call, attempt: Attempt) -> CallResult:
+        """Make a call that changes nothing, and record it for the trace without its reply."""
+        try:
+            result = CallResult("done", **self._send(call, "")._asdict())
+        except (NotSentError, NoReplyError) as error:
+            result = CallResult("failed", str(error))
+        attempt.read_count += 1
+        if attempt.read_count <= MAX_RECORDED_READS + 1:
+            text = truncate(self._mask(format_call(call)), _READ_CHARS)
+            state = "failed" if result.is_error else result.state
+            if attempt.read_count > MAX_RECORDED_READS:
+                text, state = "further reads, which are not recorded", "done"
+            with self._agent.home.transaction(durable=False):
+                self._agent.home[JournalStore].add_entry(
+                    attempt.turn_id, READ, text=text, result=state
+                )
+        return result
 
     def send_approved(self, call_id: str) -> None:
         """Send an approved call, unless it is deferred or obsolete. Requires `SENDER_LOCK`."""

@@ -10,6 +10,7 @@ from peer.home.storage.database import Store
 ITEM = "item"
 NOTICE = "notice"
 CANCELLATION = "cancellation"
+READ = "read"  # A call that changes nothing. It is no action, and only a trace shows it.
 STEERING = "steering"  # Its digest is the id of a chat message that has joined the turn.
 
 
@@ -79,10 +80,10 @@ class JournalStore(Store):
         row = self._db.read_one(f"{_SELECT} WHERE id = ?", entry_id)
         return None if row is None else JournalEntry(*row)
 
-    def list_entries(self, journal_id: int) -> list[JournalEntry]:
+    def list_entries(self, journal_id: int, *, with_reads: bool = False) -> list[JournalEntry]:
         """Return the entries of a journal, oldest first."""
-        rows = self._db.read(f"{_SELECT} WHERE journal_id = ? ORDER BY id", journal_id)
-        return [JournalEntry(*row) for row in rows]
+        sql = f"{_SELECT} WHERE journal_id = ? AND (? OR kind <> ?) ORDER BY id"
+        return [JournalEntry(*row) for row in self._db.read(sql, journal_id, with_reads, READ)]
 
     def list_steered(self, journal_id: int) -> list[str]:
         """Return the ids of the messages that have steered a journal's turns, oldest first."""

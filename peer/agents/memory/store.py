@@ -39,7 +39,7 @@ _TABLES = (
 _SOURCES = {
     "item": ("data", "NEW.author", f"NEW.kind IN {MESSAGE_KINDS} AND NOT NEW.auto"),
     "turn": ("summary", "''", "NEW.summary <> ''"),
-    "journal_entry": ("text, result", "''", "NEW.text <> ''"),
+    "journal_entry": ("text, result", "''", "NEW.text <> '' AND NEW.kind <> 'read'"),
 }
 # A column's weight of 3 divides BM25's k1 by 3, so that a passage's length matters less. Short
 # replies lower the average length, and any passage with substance would be ranked as verbose.

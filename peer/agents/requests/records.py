@@ -16,6 +16,7 @@ from peer.agents.journal.store import (
     CANCELLATION,
     ITEM,
     NOTICE,
+    READ,
     STEERING,
     JournalEntry,
     JournalStore,
@@ -202,7 +203,7 @@ def _load_journal(host: LocalPeer, agent: LocalPeer, journal_id: int) -> Journal
     requests = [cause for cause in store.list_journal_causes(journal_id) if not cause.parent_turn]
     calls = {call.entry_id: call for call in agent.home[CallStore].list_in_journal(journal_id)}
     actions: dict[int, list[Span]] = {}
-    for entry in agent.home[JournalStore].list_entries(journal_id):
+    for entry in agent.home[JournalStore].list_entries(journal_id, with_reads=True):
         spans = actions.setdefault(entry.turn_id, [])
         if entry.kind in (ITEM, NOTICE):
             spans += (_refer_to(agent, item_id) for item_id in str(entry.result or "").split())
@@ -333,6 +334,9 @@ def _describe_action(host: LocalPeer, agent: LocalPeer, entry: JournalEntry) -> 
     span = Span(kind=kind, actor=agent.name, title=kind.replace("_", " "), text=text)
     if kind == CANCELLATION:
         return replace(span, title="cancelled by you")
+    if kind == READ:
+        title, _, data = text.partition("\n")
+        return replace(span, title=title, text=data, state="done" if result == "done" else "failed")
     if kind in (CALL, "tool_call"):
         tool, _, arguments = text.partition(" ")
         remarks = ("no result",) if entry.result is None else ()

@@ -22,7 +22,7 @@ def format_request(trace: RequestTrace) -> Iterator[str]:
     began = f"began {format_minute(format_timestamp(start_ms))} UTC"
     yield output.dim(_format_row(began, "after", "took", "cost"))
     yield from _format_span(trace.root, start_ms, "", "")
-    yield output.dim("Reads from connections are not recorded. --json has the texts in full.")
+    yield output.dim("--json has the texts in full.")
 
 
 def _format_row(label: str, *cells: str) -> str:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer import Call, Turn
+from peer.agents.connections.calls import MAX_RECORDED_READS
 from peer.agents.connections.transport import Reply, ToolListing
 from peer.agents.definition.config import Connection, Routine
 from peer.agents.live.steering import Steering
@@ -87,6 +88,18 @@ def test_question_through_two_agents_and_an_approval_is_one_request(make_team) -
     assert (trace.state, trace.turn_count, trace.cost, trace.is_complete) == ("done", 4, 0.5, True)
     [call] = trace.root.children[0].children[0].children[0].children
     assert (call.kind, call.result, call.duration_ms) == ("call", "Refunded.", 20_000)
+
+
+def test_reads_are_listed_up_to_a_limit(make_team) -> None:
+    paths = [f"/orders/{number}" for number in range(MAX_RECORDED_READS + 5)]
+    team = make_team(clerk=lambda turn: "".join(turn.call("shop", "GET", path) for path in paths))
+    team.services["shop"] = Shop()
+    team.configure("clerk", connections=(Connection(name="shop", url="https://shop.test"),))
+    send_to_agent(team[OWNER], "clerk", "Check the orders.")
+    team.run(2)
+    [trace] = list_traces(team)
+    *reads, _ = [span for span in trace.root.walk() if span.kind == "read"]
+    assert [span.title.split()[1] for span in reads] == paths[:MAX_RECORDED_READS]
 
 
 def test_chat_has_a_request_for_each_message_but_not_for_an_answer(make_team) -> None:
