@@ -25,7 +25,7 @@ pytestmark = pytest.mark.integration
 REPORT = " ".join(f"row{number}" for number in range(2_000))
 
 
-def write_everything(turn: Turn[Peer]) -> str:
+def write_everything(turn: Turn) -> str:
     turn.send("kay", REPORT, attachments=[__file__])
     turn.alert("ALERT")
     return "ANSWER"
