@@ -16,10 +16,11 @@ import signal
 import stat
 import subprocess
 import sys
+from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from threading import Thread
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 if sys.platform == "win32":  # Windows has no sandbox, so the installation is always visible.
     from peer.platform.process_trees import signal_process_tree, start_process_tree
@@ -27,9 +28,19 @@ if sys.platform == "win32":  # Windows has no sandbox, so the installation is al
 
 MAX_OUTPUT_CHARS = 30_000
 MAX_FILE_BYTES = 16 << 20
+MAX_IMAGE_BYTES = 3_750_000  # 5 MB in Base64.
 FILE_TIMEOUT_S = 60
 _MAX_MATCH_CHARS = 300
 _SKIPPED_DIRECTORIES = (".git", ".venv", "__pycache__", "node_modules")
+_IMAGE_SIGNATURE = re.compile(
+    rb"(?P<jpeg>\xff\xd8\xff)|(?P<png>\x89PNG)|(?P<gif>GIF8[79]a)|(?P<webp>RIFF....WEBP)", re.DOTALL
+)
+
+
+class Image(NamedTuple):
+    """An image for the model, as a `data:` URL."""
+
+    url: str
 
 
 class ToolError(Exception):
@@ -37,14 +48,18 @@ class ToolError(Exception):
 
 
 class WorkspaceTools:
-    """The tools. Each public method takes the model's arguments and returns text."""
+    """The tools. Each public method takes the model's arguments and returns its output."""
 
     def __init__(self, shell_program: str) -> None:
         self._shell_program = shell_program
 
-    def read_file(self, path: str, offset: int = 1, limit: int = 2_000) -> str:
-        """Return at most `limit` lines of a text file, from the line number `offset` on."""
+    def read_file(self, path: str, offset: int = 1, limit: int = 2_000) -> str | Image:
+        """Return an image, or at most `limit` lines of a text file, from line `offset` on."""
         content = self._read_content(path)
+        if match := _IMAGE_SIGNATURE.match(content):
+            if len(content) > MAX_IMAGE_BYTES:
+                raise ToolError(f"{path} has over {MAX_IMAGE_BYTES} bytes; read a smaller copy")
+            return Image(f"data:image/{match.lastgroup};base64,{b64encode(content).decode()}")
         if b"\0" in content[:8_192]:
             raise ToolError(f"{path} is a binary file of {len(content)} bytes")
         lines = content.splitlines(keepends=True)
@@ -197,13 +212,15 @@ def serve_requests(tools: WorkspaceTools) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # This also ends a running command.
     for line in sys.stdin.buffer:
         request = json.loads(line)
-        tool: Callable[..., str] = getattr(tools, request["name"])
+        tool: Callable[..., str | Image] = getattr(tools, request["name"])
         if request["name"] != "shell":
             # Unlike a timer thread, this also ends a regular expression that backtracks forever.
             faulthandler.dump_traceback_later(FILE_TIMEOUT_S, exit=True)
         response: dict[str, Any] = {"id": request["id"], "is_error": False}
         try:
-            response["text"] = tool(**request["arguments"])
+            output = response["text"] = tool(**request["arguments"])
+            if isinstance(output, Image):
+                response |= {"text": "The file is an image.", "image": output.url}
         except (OSError, OverflowError, ToolError, ValueError, re.error) as error:
             response |= {"text": f"Error: {error}", "is_error": True}
         faulthandler.cancel_dump_traceback_later()

@@ -186,7 +186,7 @@ class ApiAgent:
             entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)
             self._setup.emit(EngineEvent(text=summarize_call(entry), transcript=(entry,), calls=1))
             result = self._run_call(call)
-            self._log.finish_call(call, result.text or "[No output.]")
+            self._log.finish_call(call, result.text or "[No output.]", result.image)
             # A turn needs no closing call, so after any tool it may have nothing more to say.
             may_close = call.name in _CLOSING_TOOLS or not self._setup.client.is_task
             self._has_submitted |= may_close and not result.is_error

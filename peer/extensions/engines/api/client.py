@@ -15,7 +15,13 @@ from urllib.parse import urlsplit
 
 from peer.extensions.engines.api import formats
 from peer.extensions.engines.api.formats import API_FORMATS, Dialect, ModelReply
-from peer.extensions.engines.api.history import Json, Message, measure_replies, trim_messages
+from peer.extensions.engines.api.history import (
+    Json,
+    Message,
+    measure_replies,
+    place_images,
+    trim_messages,
+)
 from peer.extensions.engines.api.reply_text import extract_calls, strip_reasoning
 from peer.extensions.engines.api.tools import Tool
 from peer.extensions.engines.interface.engine import ErrorKind
@@ -53,6 +59,9 @@ _NO_SYSTEM = re.compile(
     r"|developer instruction|only user and assistant",
     re.IGNORECASE,
 )
+_NO_IMAGES = re.compile(r"image|\bvision|multi-?modal", re.IGNORECASE)
+# An image costs about as much as the start of its data would.
+_IMAGE_DATA = re.compile(r"\b([A-Za-z0-9+/]{6000})[A-Za-z0-9+/]+")
 _FORMAT_ERRORS = (AttributeError, LookupError, RecursionError, TypeError, ValueError)
 
 
@@ -108,6 +117,7 @@ class ModelClient:
         self._format = API_FORMATS[provider.format]
         self._base_url = _find_base_url(provider.url, self._format.path)
         self._max_reply_chars: int | None = None
+        self._refused_image_ids: set[str] = set()
         self._has_inspected_server = False
 
     def request_reply(self, messages: Sequence[Message], tools: Sequence[Tool]) -> ModelReply:
@@ -150,7 +160,7 @@ class ModelClient:
             sleep_ms(max(delays_ms.pop(0), wait_ms))
 
     def _build_request(self, messages: Sequence[Message], tools: Sequence[Tool]) -> Json:
-        messages = self._trim_messages(messages)
+        messages = list(place_images(self._trim_messages(messages), self._refused_image_ids))
         schema: Json = {}
         if tools and not self.dialect.has_tools:
             messages = formats.describe_tools_in_text(messages, tools, is_optional=not self.is_task)
@@ -213,7 +223,8 @@ class ModelClient:
             message=replace(reply.message, text=text, calls=calls),
             # A resumed session requests this name, and a gateway may not accept the one it reports.
             model=self._model or reply.model,
-            input_tokens=reply.input_tokens or len(json.dumps(request)) // _CHARS_PER_TOKEN,
+            input_tokens=reply.input_tokens
+            or len(_IMAGE_DATA.sub(r"\1", json.dumps(request))) // _CHARS_PER_TOKEN,
             output_tokens=reply.output_tokens
             or measure_replies([reply.message]) // _CHARS_PER_TOKEN,
         )
@@ -226,8 +237,11 @@ class ModelClient:
         has_extras = any(
             message.extras or any(call.extras for call in message.calls) for message in messages
         )
-        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE or _CONTEXT_FULL.search(text):
-            return self.reduce_context(messages)
+        is_too_large = status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+        if (is_too_large or _NO_IMAGES.search(text)) and self._drop_images(messages):
+            return True
+        if is_too_large or _CONTEXT_FULL.search(text):
+            return self.reduce_context(messages) or self._drop_images(messages)
         if "tools" in request and _NO_TOOLS.search(text):
             self._describe_tools_in_prompt()
         elif self._instructions and dialect.has_system and _NO_SYSTEM.search(text):
@@ -241,7 +255,16 @@ class ModelClient:
         elif status in (400, 422) and dialect.takes_extras and has_extras:
             dialect.takes_extras = False
         else:
+            return status in (400, 422) and self._drop_images(messages)
+        return True
+
+    def _drop_images(self, messages: Sequence[Message]) -> bool:
+        """Leave out the images so far, and return whether that changes the request."""
+        ids = {call_id for message in messages for call_id in message.images}
+        if ids <= self._refused_image_ids:
             return False
+        self._refused_image_ids |= ids
+        self._report("the server refused a request with images, so they are left out")
         return True
 
     def _describe_tools_in_prompt(self) -> None:

@@ -98,6 +98,11 @@ class OpenAIFormat:
             follows_result = bool(message.calls)
             fields = dict(message.extras) if dialect.takes_extras else {}
             fields |= {"role": message.role, "content": message.text}
+            if message.images:
+                urls = message.images.values()
+                parts = [{"type": "image_url", "image_url": {"url": url}} for url in urls]
+                yield fields | {"content": [*parts, {"type": "text", "text": message.text}]}
+                continue
             if not message.calls:
                 yield fields | {"content": message.text or _PLACEHOLDER}
                 continue
@@ -165,9 +170,10 @@ class AnthropicFormat:
             elif message.role == "assistant":
                 turns += self._format_reply(message, dialect)
             elif turns and turns[-1]["role"] == "user":
-                turns[-1]["content"].append({"type": "text", "text": message.text})
+                turns[-1]["content"] += self._format_prompt(message)
             else:
-                turns.append({"role": "user", "content": message.text})
+                content = list(self._format_prompt(message)) if message.images else message.text
+                turns.append({"role": "user", "content": content})
         request["messages"] = turns
         if tools:
             request["tools"] = [
@@ -175,6 +181,13 @@ class AnthropicFormat:
                 for tool in tools
             ]
         return request
+
+    def _format_prompt(self, prompt: Message) -> Iterator[Json]:
+        for url in prompt.images.values():
+            media_type, _, data = url.removeprefix("data:").partition(";base64,")
+            source = {"type": "base64", "media_type": media_type, "data": data}
+            yield {"type": "image", "source": source}
+        yield {"type": "text", "text": prompt.text}
 
     def _format_reply(self, reply: Message, dialect: Dialect) -> Iterator[Json]:
         blocks = list(reply.extras.get(_THINKING_BLOCKS, ()) if dialect.takes_extras else ())
@@ -239,7 +252,8 @@ def describe_tools_in_text(
     rewritten = [Message("user", instructions)]
     for message in messages:
         calls = [json.dumps({"name": c.name, "arguments": c.arguments}) for c in message.calls]
-        rewritten.append(Message(message.role, "\n".join([message.text, *calls]).strip()))
+        text = "\n".join([message.text, *calls]).strip()
+        rewritten.append(Message(message.role, text, images=message.images))
         for call in message.calls:
             # JSON keeps a tool's output from passing for the user's words.
             output = json.dumps(message.results[call.id], ensure_ascii=False)
@@ -270,7 +284,9 @@ def _merge_prompts(messages: Sequence[Message]) -> Iterator[Message]:
     """Join consecutive prompts, because many chat templates need the roles to alternate."""
     for role, group in groupby(messages, lambda message: message.role):
         if role == "user":
-            yield Message("user", "\n\n".join(message.text for message in group))
+            prompts = list(group)
+            images = {key: url for prompt in prompts for key, url in prompt.images.items()}
+            yield Message("user", "\n\n".join(prompt.text for prompt in prompts), images=images)
         else:
             yield from group
 

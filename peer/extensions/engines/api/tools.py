@@ -7,6 +7,7 @@ Its responses are therefore untrusted and bounded, and it is started again when 
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -14,14 +15,18 @@ from queue import Empty, Queue
 from threading import Thread
 from typing import IO, Any, Final
 
-from peer.platform.workspace_tools import FILE_TIMEOUT_S, MAX_OUTPUT_CHARS
+from peer.platform.workspace_tools import FILE_TIMEOUT_S, MAX_IMAGE_BYTES, MAX_OUTPUT_CHARS
 from soma_protocol.records import record
 
 Json = dict[str, Any]
 _DEFAULT_TIMEOUT_S = 300
 _MAX_TIMEOUT_S = 3_600
 _START_TIMEOUT_S = 120  # For starting the sandbox on a busy machine.
-_MAX_RESPONSE_BYTES = 16 * MAX_OUTPUT_CHARS  # JSON needs up to 12 bytes for a character.
+_MAX_RESPONSE_BYTES = MAX_IMAGE_BYTES * 3 // 2
+_MAX_TEXT_CHARS = 16 * MAX_OUTPUT_CHARS
+_MAX_QUEUED_LINES = 10
+# The provider would fetch any other URL, which would be a way out of the sandbox.
+_IMAGE_URL = re.compile(r"data:image/[a-z]+;base64,[A-Za-z0-9+/=]+")
 _MAX_STRAY_LINES = 100
 _ENDED = "Error: the tool was killed or took too long. Check its effects before you repeat it."
 
@@ -37,10 +42,11 @@ class Tool:
 
 @record
 class ToolResult:
-    """The output of a tool call."""
+    """The output of a tool call. `image` is a `data:` URL, or empty."""
 
     text: str
     is_error: bool = False
+    image: str = ""
 
 
 class ToolStartError(Exception):
@@ -65,8 +71,8 @@ WORKSPACE_TOOLS: Final = (
     ),
     _define_tool(
         "read_file",
-        "Read a text file. A relative path starts in your working directory. For a long file, give"
-        " the first line number as offset and the number of lines as limit.",
+        "Read a text file or an image. A relative path starts in your working directory. For a long"
+        " file, give the first line number as offset and the number of lines as limit.",
         "path",
         path="string",
         offset="integer",
@@ -190,7 +196,7 @@ class ToolProcess:
             )
         except OSError as error:
             raise ToolStartError(f"cannot start the agent's tools ({error})") from error
-        self._lines = Queue(_MAX_STRAY_LINES)
+        self._lines = Queue(_MAX_QUEUED_LINES)
         Thread(target=_read_lines, args=(self._process.stdout, self._lines), daemon=True).start()
         # Any response shows that the process runs. A failure to start is not the model's to fix.
         output: list[str] = []
@@ -214,11 +220,17 @@ class ToolProcess:
                 with suppress(LookupError, RecursionError, TypeError, ValueError):
                     response = json.loads(line)
                     if response["id"] == self._request_id:
-                        return ToolResult(str(response["text"]), bool(response["is_error"]))
+                        return _parse_result(response)
                 if output is not None:
                     output.append(line.decode(errors="replace"))
         self.close()
         return None
+
+
+def _parse_result(response: Json) -> ToolResult:
+    image = _IMAGE_URL.fullmatch(response.get("image", ""))
+    text = str(response["text"])[:_MAX_TEXT_CHARS]
+    return ToolResult(text, bool(response["is_error"]), image[0] if image else "")
 
 
 def _write_line(pipe: IO[bytes], text: str) -> None:
