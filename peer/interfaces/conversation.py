@@ -69,19 +69,20 @@ def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Messa
     return sorted(messages, key=lambda message: times[message.id])[-limit:]
 
 
-def find_last_messages(host: LocalPeer) -> dict[str, str]:
-    """Return for each of the owner's agents the id of its last message, or "" if it has a reply."""
+def find_last_messages(host: LocalPeer) -> dict[str, Message | None]:
+    """Return for each of the owner's agents its last message, or None if that has a reply."""
     authorization = get_authorization(host)
     machines = {host.name, *list_own_machines(host)}
     hosts = {name: authorization.get_host(name) for name in authorization.list_agents()}
     if (machines - {host.name}).intersection(hosts.values()):
         refresh_copies(host)
-    ids = {name: "" for name in sorted(hosts) if hosts[name] in machines}
-    for name in ids:
+    names = [name for name in sorted(hosts) if hosts[name] in machines]
+    messages: dict[str, Message | None] = dict.fromkeys(names)
+    for name in names:
         with suppress(SomaError):  # One damaged agent must not hide the others.
             for message in list_conversation(host, name, _RECENT_MESSAGES)[-1:]:
-                ids[name] = message.id if message.sender == name else ""
-    return ids
+                messages[name] = message if message.sender == name else None
+    return messages
 
 
 def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int) -> list[Message]:

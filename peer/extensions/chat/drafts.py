@@ -3,20 +3,21 @@
 A message is first stored as a draft, so one that waits for a choice, a file or another machine is
 not lost and delays no command.
 
-Plain text goes to the agent to which the user last wrote. If another has written since, the user is
+Plain text goes to the agent to which the user last wrote. If another has written last, the user is
 asked: the reader cannot know whether that message was on the screen, or held by quiet hours.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from peer.bus.mail.attachments import MAX_FILE_BYTES, AttachmentSource
+from peer.bus.mail.message import Message
 from peer.bus.mail.send import Sent
 from peer.bus.mail.wake_report import explain_sent
 from peer.extensions.chat.bots.base import MAX_BUTTONS, Button, Event, OutgoingMessage, SendError
 from peer.extensions.chat.formatting import Reference, format_reply, hash_name
-from peer.extensions.chat.progress import Chat, Draft, Outcome
+from peer.extensions.chat.progress import Chat, Draft, Outcome, Progress
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
 from peer.interfaces.conversation import find_last_messages, send_to_agent
@@ -48,11 +49,7 @@ def add_draft(chat: Chat, event: Event, outcome: Outcome, reference: Reference) 
     if len(event.files) > limits.attachments_max:
         raise UsageError(f"a message can have {limits.attachments_max} files", "send fewer")
     last_messages = find_last_messages(chat.peer)
-    likely = [
-        name
-        for name, message_id in last_messages.items()
-        if name == progress.agent or message_id not in ("", progress.last_messages.get(name))
-    ]
+    likely = _list_likely_agents(progress, last_messages)
     candidates = [reference.agent] if reference.agent else likely or [*last_messages]
     if not candidates:
         raise NotFoundError("you have no agent", "add one with `peer agent add`, or see /help")
@@ -73,7 +70,29 @@ def add_draft(chat: Chat, event: Event, outcome: Outcome, reference: Reference) 
         return
     warning = format_reply("A reply decides nothing. Use the buttons, or `peer approve`.")
     reply = warning if reference.is_approval else None
-    outcome.commit(reply, drafts=drafts, agent=agent, last_messages=last_messages)
+    outcome.commit(reply, drafts=drafts, agent=agent, last_messages=_get_ids(last_messages))
+
+
+def _list_likely_agents(progress: Progress, messages: Mapping[str, Message | None]) -> list[str]:
+    """Return the last agent, and the others that have written since both it and the user did."""
+
+    def rank(message: Message | None) -> tuple[str, bool]:
+        # Times are in seconds. Within one, an answer to an earlier question does not interrupt.
+        return (message.at, message.kind != "answer") if message else ("", False)
+
+    last_rank = rank(messages.get(progress.agent))
+    return [
+        name
+        for name, message in messages.items()
+        if name == progress.agent
+        or (
+            message and message.id != progress.last_messages.get(name) and rank(message) > last_rank
+        )
+    ]
+
+
+def _get_ids(messages: Mapping[str, Message | None]) -> dict[str, str]:
+    return {name: message.id for name, message in messages.items() if message}
 
 
 def _require_agent(peer: LocalPeer, name: str) -> str:
@@ -109,7 +128,8 @@ def choose_agent(chat: Chat, outcome: Outcome, name: str, draft_ids: Collection[
         for draft in chat.load().drafts
     ]
     reply = None if draft_ids else format_reply(f"You are now talking to {name}.", name)
-    outcome.commit(reply, drafts=drafts, agent=name, last_messages=find_last_messages(chat.peer))
+    last_ids = _get_ids(find_last_messages(chat.peer))
+    outcome.commit(reply, drafts=drafts, agent=name, last_messages=last_ids)
 
 
 def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:

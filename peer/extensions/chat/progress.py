@@ -49,7 +49,7 @@ class Progress(NamedTuple):
         sent_part_count: The number of parts of the first reply that were sent.
         retry_at_ms: The Unix time before which the service wants no reply.
         agent: The agent to which the user last wrote.
-        last_messages: The result of `find_last_messages` at that time.
+        last_messages: The ID of each agent's last unanswered message at that time.
         decided: The latest requests that buttons have decided, each as its ID and time.
     """
 

@@ -75,6 +75,14 @@ def test_text_without_a_clear_recipient_waits_for_a_choice(make_chat) -> None:
     assert [*map(chat.team.list_texts, ("clerk", "books"))] == [[["one"]], [["two"]]]
 
 
+def test_plain_text_needs_no_choice_if_the_last_agent_also_wrote_last(make_chat) -> None:
+    chat = make_chat(books=shout, clerk=shout)
+    chat.type("/ask books one")
+    chat("/ask clerk two")
+    chat("three")
+    assert chat.team.list_texts("clerk") == [["two"], ["three"]]
+
+
 def test_first_text_after_a_report_goes_to_its_author(make_chat) -> None:
     chat = make_chat(books=shout, clerk=shout)
     chat.team.api("clerk").send(OWNER, "The **report**.")
