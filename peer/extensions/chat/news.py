@@ -33,6 +33,9 @@ from soma_protocol.errors import HomeError, UsageError
 
 GRACE_MS = 15_000  # For an open chat, or a waiting command, to show a message.
 _AWAKE_MS = 15 * 60_000  # After writing to an agent, the user expects its questions.
+_ADMISSION_MS = 60_000  # For `peer agent add` to admit the agent that it has just created.
+# Mail is listed separately. A scan follows a tick, so something does sync this machine.
+_SKIPPED_KINDS = ("agent_message", "not_syncing")
 _URGENT_KINDS = ("health_check", "message", "revoked_key", "tick_failed")
 _AGENT_KINDS = ("failed_turns", "long_chain", "paused_agent")  # Their subject is an agent.
 
@@ -74,12 +77,14 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
     requests = {request.id: request for request in _list_shared_requests(peer)}
     entries, open_mail = [], {}
     for item in items:
-        if item.severity != "critical" or item.kind == "agent_message":
+        if item.severity != "critical" or item.kind in _SKIPPED_KINDS:
             continue
         if item.id and _stands_for_message(peer, item):
             open_mail[item.id] = item
         elif item.kind == "silent_machine":
             entries.append(build_silence_notification(peer, load_states(peer), item))
+        elif item.kind == "admission" and item.subject in agents:
+            entries.append(_describe_new_agent(peer, item))
         elif item.kind == "approval":
             entries.append(_describe_approval(peer, item, requests.get(item.subject)))
         else:
@@ -122,6 +127,13 @@ def _describe_item(peer: LocalPeer, item: ActionItem) -> Notification:
     if item.sender == peer.name and list_own_machines(peer):
         return entry._replace(text=f"{entry.text} (on {peer.name})")
     return entry
+
+
+def _describe_new_agent(peer: LocalPeer, item: ActionItem) -> Notification:
+    entry = _describe_item(peer, item)
+    added_ms = _get_time_ms(entry)
+    is_new = abs(peer.clock.wall_ms() - added_ms) < _ADMISSION_MS
+    return entry._replace(held_until_ms=added_ms + _ADMISSION_MS) if is_new else entry
 
 
 def _list_shared_requests(peer: LocalPeer) -> Iterator[Approval]:

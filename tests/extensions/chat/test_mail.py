@@ -13,6 +13,8 @@ from peer.agents.watch import AgentWatch
 from peer.bus.mail.replies import wait_for_stage
 from peer.extensions.chat import targets
 from peer.extensions.chat.news import GRACE_MS
+from peer.home import marks
+from peer.interfaces.views.models import make_action_item
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import TimedOutError
 from tests.support import homes
@@ -149,3 +151,24 @@ def test_quiet_hours_hold_all_but_critical_alerts_and_awaited_answers(shop: Noti
     shop.clock.advance(2 * HOUR_MS)
     shop.scan(shop.host)
     assert [text.split()[-1] for _, text in shop.sent] == ["ALERT", "ANSWER", "REPORT", "QUESTION"]
+
+
+def test_machine_that_another_scheduler_ticks_raises_no_alarm(
+    shop: NotifiedShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.service.scheduling.install.is_synced_in_background", lambda _: False)
+    marks.set_mark(shop.host.folder or "", marks.SCHEDULED)
+    shop.report("REPORT")
+    assert len(shop.sent) == 1
+
+
+def test_new_agent_is_reported_only_if_its_admission_does_not_follow(
+    shop: NotifiedShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.laptop.add_agent("books")
+    item = make_action_item(shop.kay, "admission", "books", "ADMIT", "", shop.clock.wall)
+    monkeypatch.setattr("peer.interfaces.views.action_items._list_admissions", lambda _: [item])
+    shop.run(shop.kay)
+    assert shop.sent == []
+    shop.run(shop.kay, minutes=2)
+    assert shop.list_senders("ADMIT") == ["kay"]
