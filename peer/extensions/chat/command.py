@@ -18,7 +18,7 @@ from peer.interfaces.formatting import output
     examples=["peer config test-notification", "peer config test-notification --as core --json"],
 )
 def command(invocation: Invocation) -> None:
-    """Send a test notification to each target in the setting notify.urls, and to Telegram.
+    """Send a test notification to each target in the setting notify.urls, and to each bot.
 
     Notifications that are waiting for a retry are sent too. Exits with 1 if any target fails.
     """

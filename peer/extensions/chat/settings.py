@@ -1,4 +1,4 @@
-"""The settings of notifications and of the Telegram bot. Only a host uses them."""
+"""The settings of notifications, the ping and the bots. Only a host uses them."""
 
 from __future__ import annotations
 

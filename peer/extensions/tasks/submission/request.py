@@ -16,7 +16,7 @@ Channel = Literal[
     "interactive",
     # The MCP tools and A2A. The task is an agent's, and may name only the owner's listed engines.
     "agent",
-    # Telegram. The task is the user's, but this process is not the user's shell.
+    # A chat. The task is the user's, but this process is not the user's shell.
     "chat",
     # The peer's own tasks. Nobody would read a warning, so nothing is predicted.
     "internal",
