@@ -21,6 +21,7 @@ HIDDEN_CHARACTERS = (
     r"\u200b\u200c\u200e\u200f\u2028-\u202e\u2060-\u206f\u2800\u3164\ud800-\udfff\ufe00-\ufe0e\ufeff"
     r"\uffa0\ufff0-\ufffb\U000110bd\U000110cd\U00013430-\U00013438\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"
 )
+_MAX_TABLE_CELLS = 10_000
 
 
 def format_timestamp(timestamp_ms: int) -> str:
@@ -97,6 +98,12 @@ def one_line(text: str, max_chars: int) -> str:
 def truncate(text: str, max_chars: int) -> str:
     """Shorten a text to at most `max_chars` characters, ending in `…` if anything was cut."""
     return text if len(text) <= max_chars else f"{text[: max_chars - 1]}…"
+
+
+def may_have_huge_table(markdown: str) -> bool:
+    """Return whether a text could be slow to render, because short rows of a table are filled."""
+    lines = markdown.replace("\r", "\n").split("\n")
+    return len(lines) * max(line.count("|") for line in lines) > _MAX_TABLE_CELLS
 
 
 class JsonModel:

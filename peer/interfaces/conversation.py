@@ -266,7 +266,7 @@ def _request_control(host: LocalPeer, agent: AgentSummary, action: ControlAction
         if agent.is_local:
             [local] = open_local_agents(host, host.folder, name)
             with closing(local.home), local.home.transaction():
-                result = apply_control(local, action, host.clock.wall_ms())
+                result = apply_control(local, action)
             return ControlOutcome(name, machine, True, result.text, result.is_applied)
         sent = send_items(host, [name], [Control(action=action)], priority=1)
     except SomaError as error:

@@ -167,3 +167,22 @@ def test_only_the_owner_in_person_controls_an_agent(shop: Shop) -> None:
     shop.tick()
     send_to_agent(shop.kay, "clerk", "Count the flour.")
     assert take_turn(shop)
+
+
+def test_own_machine_controls_an_agent_after_its_clock_was_set_back(shop: Shop) -> None:
+    ask_laptop(shop)
+    control_agents(shop.host, "pause")
+    shop.clock.wall -= 3_600_000
+    outcomes = [*control_agents(shop.host, "cancel"), *control_agents(shop.host, "resume")]
+    assert [outcome.is_applied for outcome in outcomes] == [True, True]
+
+
+def test_cancel_names_the_turns_that_go_on(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SLEEP, lambda _: run_tick(shop.agent))
+    ask_laptop(shop)
+    shop.ask("Order sugar.", lambda turn: turn.ask("kay", "How much?"))
+    [latest] = control_agents(shop.host, "cancel")
+    shop.clock.wall -= 60_000
+    [early] = control_agents(shop.kay, "cancel")
+    assert (latest.is_applied, early.is_applied) == (True, False)
+    assert all("turn 1" in outcome.text for outcome in (latest, early))

@@ -34,24 +34,27 @@ def receive_control(agent: LocalPeer, item: Item, audience: str) -> str | None:
     return None
 
 
-def apply_control(agent: LocalPeer, action: ControlAction, requested_at_ms: int) -> ControlResult:
-    """Carry out what the owner requested at a Unix time. Requires a transaction."""
+def apply_control(
+    agent: LocalPeer, action: ControlAction, requested_at_ms: int | None = None
+) -> ControlResult:
+    """Carry out what the owner requested at a Unix time, or just now. Requires a transaction."""
     handlers = {"pause": _pause, "resume": _resume, "cancel": _cancel}
     is_applied, predicate = handlers[action](agent, requested_at_ms)
     text = one_line(f"{agent.name} {predicate}", limits.line_chars_max)
     return ControlResult(is_applied=is_applied, text=text)
 
 
-def _pause(agent: LocalPeer, requested_at_ms: int) -> tuple[bool, str]:
+def _pause(agent: LocalPeer, requested_at_ms: int | None) -> tuple[bool, str]:
     pause_agent(agent, requested_at_ms)
     is_running = agent.home[TurnStore].get_running_turn() is not None
     return True, "is paused, and its turn is being stopped" if is_running else "is paused"
 
 
-def _resume(agent: LocalPeer, requested_at_ms: int) -> tuple[bool, str]:
+def _resume(agent: LocalPeer, requested_at_ms: int | None) -> tuple[bool, str]:
     if machine := agent.home.state.get(state_keys.HANDOVER_TO):
         return False, f"is moving to {machine}; `peer agent resume` on its machine keeps it there"
-    if agent.home.state.get(state_keys.AGENT_PAUSED_AT) > requested_at_ms:
+    paused_at_ms = agent.home.state.get(state_keys.AGENT_PAUSED_AT)
+    if requested_at_ms is not None and paused_at_ms > requested_at_ms:
         return False, "stays paused, because the pause is newer than this request; try again"
     retried_count = resume_agent(agent)
     retry = ", and retries the work that it had set aside" if retried_count else ""
@@ -59,10 +62,12 @@ def _resume(agent: LocalPeer, requested_at_ms: int) -> tuple[bool, str]:
     return True, f"is resumed{retry}" + (f", but {obstacle}" if obstacle else "")
 
 
-def _cancel(agent: LocalPeer, requested_at_ms: int) -> tuple[bool, str]:
+def _cancel(agent: LocalPeer, requested_at_ms: int | None) -> tuple[bool, str]:
     try:
         turn, requests = drop_latest_turn(agent, requested_at_ms)
     except NotFoundError:
+        if others := _name_open_turns(agent):
+            return False, f"goes on with {others}, newer than this request by its clock; try again"
         return False, "had no turn to cancel; any mail that waits for it is kept"
     notice = Note(text=CANCELLATION_NOTICE.format(agent.name))
     for message in filter(None, (find_cause_message(agent, cause) for cause in requests)):
@@ -70,4 +75,12 @@ def _cancel(agent: LocalPeer, requested_at_ms: int) -> tuple[bool, str]:
         verdict = evaluate_policy(agent, Note.kind, message.author).verdict
         if is_owed and verdict not in ("approve", "forbidden"):
             queue_reply(agent, message, notice)
-    return True, f"has cancelled turn {turn.id}; its actions so far stand"
+    others = _name_open_turns(agent)
+    rest = f". It goes on with {others}, unless you cancel again" if others else ""
+    return True, f"has cancelled turn {turn.id}; its actions so far stand{rest}"
+
+
+def _name_open_turns(agent: LocalPeer) -> str:
+    causes = agent.home[TurnStore].list_causes("pending", "waiting")
+    ids = {cause.turn_id for cause in causes if cause.journal_id and cause.turn_id}
+    return ", ".join(f"turn {turn_id}" for turn_id in sorted(ids))

@@ -12,8 +12,10 @@ the fault is the channel's, and everything waits.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
+from peer.bus.health.crash_log import log_crash
 from peer.extensions.chat.bots.base import SendError
 from peer.extensions.chat.state_keys import NOTIFICATION_DUE_AT
 from peer.extensions.chat.target_state import Backoff, Progress, load_progress, save_progress
@@ -146,29 +148,48 @@ def _send_notification(
         with peer.home.transaction():
             save_progress(peer, channel.state_key, progress)
 
-    if (text := mask(entry.text)) != entry.text:  # Nobody may approve what is partly hidden.
-        entry = entry._replace(text=text, approval=None)
-    try:
-        requests = channel.prepare(entry)
+    def send_rest() -> None:
+        requests = _prepare_requests(peer, channel, entry)
         for index in range(progress.parts.get(entry.key, 0), len(requests)):
             requests[index]()
             if index + 1 < len(requests):
                 progress.parts[entry.key] = index + 1
                 commit()
+
+    if (text := mask(entry.text)) != entry.text:  # Nobody may approve what is partly hidden.
+        entry = entry._replace(text=text, approval=None)
+    try:
+        send_rest()
     except SendError as error:
         is_stuck = progress.backoff.measure_ms(peer.clock.wall_ms()) >= _MAX_BLOCKING_MS
         if not (error.is_permanent or (is_stuck and not error.retry_after_ms)):
             raise
         channel.send_text(_describe_refusal(peer, entry, is_partial=entry.key in progress.parts))
+        if not error.is_permanent:  # An outage may have ended just before the notice.
+            with suppress(SendError):
+                send_rest()
     progress.parts.pop(entry.key, None)
     progress.sent[entry.key] = entry.at_ms
     commit()
 
 
+def _prepare_requests(peer: LocalPeer, channel: Channel, entry: Notification) -> Sequence[Request]:
+    """Treat a text that crashes its formatting as refused, so that it blocks no other."""
+    try:
+        return channel.prepare(entry)
+    except SendError:
+        raise
+    except Exception as error:
+        with suppress(Exception), log_crash(peer, "formatting of a notification"):
+            raise
+        problem = f"formatting failed with {type(error).__name__}"
+        raise SendError(problem, is_permanent=True) from None
+
+
 def _describe_refusal(peer: LocalPeer, entry: Notification, *, is_partial: bool) -> str:
     subject = "the rest of a notification" if is_partial else "a notification"
     source = f" from {entry.agent}" if entry.agent else ""
-    return f"! This service refused {subject}{source}.\n→ {suggest_reading(peer, entry)}"
+    return f"! Could not send {subject}{source}.\n→ {suggest_reading(peer, entry)}"
 
 
 def suggest_reading(peer: LocalPeer, notification: Notification) -> str:

@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from peer.extensions.chat.bots.base import Bot, Button, MessagePart, OutgoingFile, OutgoingMessage
-from peer.extensions.chat.bots.markup import parse_markdown
+from peer.extensions.chat.bots.markup import StyledText, parse_markdown
 from peer.home.text import format_timestamp, one_line
 from peer.interfaces.chat import Notification
 from peer.interfaces.formatting.terminal import sanitize_text
@@ -70,7 +70,7 @@ def format_notification(bot: Bot, notification: Notification) -> list[MessagePar
     """Return the parts to send for a notification, with its reference, files and buttons."""
     text, agent = notification.text, notification.agent
     if notification.approval or (notification.item and notification.item.kind == "approval"):
-        return bot.split(_format_approval(notification))
+        return _number_parts(bot, _format_approval(notification))
     if agent and notification.message_id:
         message = _format_agent_text(f"[{agent} #{notification.message_id[:8]}]", text)
     elif notification.reply:
@@ -80,6 +80,18 @@ def format_notification(bot: Bot, notification: Notification) -> list[MessagePar
     else:
         message = format_reply(text)
     return bot.split(_attach_files(bot, message, notification))
+
+
+def _number_parts(bot: Bot, message: OutgoingMessage) -> list[MessagePart]:
+    """Split a literal text so that its last part, with the buttons, cannot pass for all of it."""
+    if len(parts := bot.split(message)) == 1:
+        return parts
+    blank = ", part 0000 of 0000"
+    parts = bot.split(message._replace(header=message.header + blank))
+    for index, part in enumerate(parts):
+        text = part.content.text.replace(blank, f", part {index + 1} of {len(parts)}", 1)
+        parts[index] = part._replace(content=StyledText(text))
+    return parts
 
 
 def _format_agent_text(tag: str, text: str) -> OutgoingMessage:

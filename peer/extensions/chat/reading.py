@@ -34,6 +34,8 @@ MIN_BACKOFF_MS = 2_000
 MAX_BACKOFF_MS = 60_000
 _RETRY_INTERVAL_MS = 5_000  # For drafts and replies.
 _ELECTION_INTERVAL_MS = 10_000
+_MAX_PAGES = 100
+_LONG_PAGE_EVENTS = 50  # More may follow. A service returns 100, of which some may be joined.
 
 
 def read_chats(peer: LocalPeer) -> set[str]:
@@ -82,8 +84,13 @@ def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], Non
 
 def _run_round(chat: Chat) -> None:
     """Do all that is due. Raise `SendError` if the events cannot be fetched."""
-    for event in chat.bot.receive(chat.load().cursor):
-        _handle_event(chat, event)
+    for _ in range(_MAX_PAGES):  # Anyone can write to a bot, and the next round may be a tick away.
+        events = chat.bot.receive(chat.load().cursor)
+        for event in events:
+            if event.has_content or event is events[-1]:
+                _handle_event(chat, event)
+        if len(events) < _LONG_PAGE_EVENTS:
+            break
     # A "stop" among these events has discarded the messages before it, which never start a turn.
     _send_drafts(chat)
     if 0 < chat.load().retry_at_ms - chat.peer.clock.wall_ms() <= HOUR_MS:

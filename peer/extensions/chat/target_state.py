@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from peer.extensions.chat.state_keys import NOTIFICATION_PROGRESS
 from peer.home.local_peer import LocalPeer
+from soma_protocol import HOUR_MS
 
 HANDOVER_MS = 3 * 60_000  # A machine has this long to learn of a target, and again to reach it.
 
@@ -57,7 +58,8 @@ def load_progress(peer: LocalPeer, target: str) -> Progress:
     stored = peer.home.state.get(NOTIFICATION_PROGRESS[target])
     progress = Progress(**json.loads(stored)) if stored else Progress(now_ms)
     progress.backoff = Backoff(*progress.backoff)
-    progress.since_ms = min(progress.since_ms, now_ms)  # The clock may have been set back.
+    if progress.since_ms > now_ms:  # The clock was set back, and mail may have been written since.
+        progress.since_ms = now_ms - min(progress.since_ms - now_ms, HOUR_MS)
     return progress
 
 

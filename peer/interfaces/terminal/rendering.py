@@ -17,6 +17,7 @@ from rich.console import Console
 from rich.markdown import Markdown
 from rich.theme import Theme
 
+from peer.home.text import may_have_huge_table
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.output import MARGIN, bold, dim, sanitize_line, sanitize_text
 from peer.interfaces.formatting.terminal import MIN_COLUMNS, display_width, wrap_advice, wrap_line
@@ -44,7 +45,7 @@ def render_markdown(text: str, columns: int | None) -> list[str]:
     as in a table that is too wide or in `2*3*4`.
     """
     rows = None
-    if columns is not None and len(text) <= MAX_MARKDOWN_CHARS:
+    if columns is not None and len(text) <= MAX_MARKDOWN_CHARS and not may_have_huge_table(text):
         rows = _format_markdown(_sanitize(text), max(columns - len(MARGIN), MIN_COLUMNS))
     margin = dim(MARGIN)
     return [margin + row for row in rows] if rows else render_text(text, columns, margin)

@@ -12,18 +12,16 @@ from markdown_it import MarkdownIt
 from markdown_it.token import Token
 from markupsafe import Markup
 
+from peer.home.text import may_have_huge_table
 from peer.interfaces.web.filters import replace_control_characters
 
 MAX_MARKDOWN_CHARS = 20_000  # Longer text is shown unformatted.
-_MAX_TABLE_CELLS = 10_000  # Short rows are filled up, so a small text can give a huge table.
 _WEB_ADDRESS = re.compile(r"https?://([a-z0-9.-]+)(:[0-9]+)?([/?#]|$)", re.IGNORECASE)
 
 
 def render_markdown(text: str) -> Markup:
     """Return the sanitised HTML of a Markdown text."""
-    lines = re.split("[\r\n]", text)
-    cells = len(lines) * max(line.count("|") for line in lines)
-    if len(text) > MAX_MARKDOWN_CHARS or cells > _MAX_TABLE_CELLS:
+    if len(text) > MAX_MARKDOWN_CHARS or may_have_huge_table(text):
         return Markup("<pre>{}</pre>").format(replace_control_characters(text))
     # A reference definition is invisible, and each use of it would repeat its address.
     parser = MarkdownIt("js-default", {"html": False, "breaks": True})

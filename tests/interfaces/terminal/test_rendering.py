@@ -66,3 +66,8 @@ def test_request_is_shown_literally_and_in_full() -> None:
     screen = "\n".join(render_request(request, "1234", 80))
     assert all(row in screen for row in rows)
     assert "\x1b[2J" not in screen
+
+
+def test_small_text_with_a_huge_table_is_not_rendered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("rich.console.Console.print")
+    assert render_markdown("|a" * 250 + "|\n" + "|-" * 250 + "|\n" + "x\n" * 250, 80)

@@ -198,6 +198,8 @@ class Bot(ABC):
             raise ValueError("the header or the buttons of a message exceed their limits")
         header = StyledText(message.header)
         body = parse_markdown(message.text) if message.is_markdown else StyledText(message.text)
+        # An override of the direction would show an address or an amount backwards.
+        body = body._replace(text=re.sub("[\u202d\u202e]", "\ufffd", body.text))
         files = []
         for file in message.files:
             name = clean_file_name(file.name)

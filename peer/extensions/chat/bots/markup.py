@@ -9,9 +9,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from html import unescape
 from typing import TYPE_CHECKING, Literal, NamedTuple
 from urllib.parse import unquote
+
+from peer.home.text import may_have_huge_table
 
 if TYPE_CHECKING:
     from markdown_it.tree import SyntaxTreeNode
@@ -27,6 +30,7 @@ _STYLES: dict[str, Style] = {
     "fence": "pre",
 }
 _MAX_NESTING = 20
+_MAX_TABLE_GROWTH = 5  # The factor by which repeated titles may lengthen a table.
 
 
 class Span(NamedTuple):
@@ -82,7 +86,14 @@ def count_units(text: str) -> int:
 
 
 def parse_markdown(source: str) -> StyledText:
-    """Render Markdown. A text of which the parser would drop something is returned as it is."""
+    """Render Markdown. A text that the parser cannot handle in full is returned as it is."""
+    with suppress(RecursionError, ValueError):  # Nesting in an image, or a very long entity.
+        if not may_have_huge_table(source):
+            return _parse_markdown(source)
+    return StyledText(source)
+
+
+def _parse_markdown(source: str) -> StyledText:
     from markdown_it import MarkdownIt
     from markdown_it.tree import SyntaxTreeNode
 
@@ -154,8 +165,15 @@ def _render_table(table: SyntaxTreeNode) -> StyledText:
     titles, *rows = (
         [*map(_render, row.children)] for section in table.children for row in section.children
     )
+    lengths = [sum(len(cell.text) for cell in row) for row in (titles, *rows)]
+    if not rows or lengths[0] * len(rows) > _MAX_TABLE_GROWTH * sum(lengths):
+        return _join((_join_cells(row) for row in (titles, *rows)), "\n")
     lines = []
     for row in rows:
         cells = (_join(pair, ": ") for pair in zip(titles, row, strict=True) if pair[1].text)
         lines.append(_join([StyledText("• "), _join(cells, "; ")]))
-    return _join(lines, "\n") if rows else _join(titles, "; ")
+    return _join(lines, "\n")
+
+
+def _join_cells(row: Iterable[StyledText]) -> StyledText:
+    return _join((cell if cell.text else StyledText("–") for cell in row), "; ")
