@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
+from peer.home.storage import open_home_in
 from tests.journeys.conftest import laptop, server
 from tests.journeys.team import Account, add_agent
+from tests.support import homes
 from tests.support.bots.discord import DiscordServer
 from tests.support.bots.phone import ShownMessage
 from tests.support.bots.server import LocalServer
@@ -23,8 +26,15 @@ __all__ = ["laptop", "server"]
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
 BOOKS = """\
+import pathlib, subprocess
+
 def turn(turn):
-    return "The margin is 35%." if turn.messages else "Sales were **612** euros."
+    if not turn.messages:
+        return "Sales were **612** euros."
+    if not pathlib.Path("begun").exists():
+        pathlib.Path("begun").touch()
+        subprocess.run(["sleep", "616"])
+    return "The margin is 35%."
 """
 CLERK = """\
 import pathlib, subprocess
@@ -69,6 +79,12 @@ def pair(machine: Account, phone: LocalServer) -> None:
     assert process.wait(WAIT_TIMEOUT_S) == 0, log.read_text()
 
 
+def make_report_due(machine: Account) -> None:
+    [folder] = machine.directory.glob("**/peers/books.*")
+    with closing(open_home_in(str(folder))) as home:
+        homes.make_routine_due(home, "report")
+
+
 def wait_for_request(phone: LocalServer, text: str) -> ShownMessage:
     return wait_until(
         lambda: [each for each in phone.messages if each.buttons and text in each.text]
@@ -76,7 +92,7 @@ def wait_for_request(phone: LocalServer, text: str) -> ShownMessage:
 
 
 @pytest.mark.parametrize("server", ["--mine"], indirect=True)
-def test_day_from_the_phone_survives_a_kill(
+def test_day_from_the_phone_survives_kills(
     phone: LocalServer, laptop: Account, server: Account
 ) -> None:
     with serve_json(lambda request: (200, {})) as (url, refunds):
@@ -90,9 +106,12 @@ def test_day_from_the_phone_survives_a_kill(
         server.start_daemon()
         pair(server, phone)
 
-        server("agent", "run", "books", "report")
+        make_report_due(server)
         phone.wait_for("Sales were 612 euros.")
         phone.type("/ask clerk What is our margin?")
+        wait_until(lambda: find_processes("616", HOME=server.directory))
+        server.power_off()
+        server.start_daemon()
         phone.wait_for("Books says: The margin is 35%.")
         phone.send_photo(b"a broken vase")
         phone.wait_for("I see a broken vase.")
