@@ -17,6 +17,7 @@ from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.turns import causes
 from peer.agents.turns.store import Cause, TurnRecord
 from peer.agents.turns.succession import queue_reply
+from peer.agents.workspace.store import PROPOSAL
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
@@ -163,6 +164,9 @@ def _choose_body(
     if replies:
         return Completion() if replies[-1].is_interim else None, True
     notice = Note(text=f"{peer.name} ended its turn without an answer to this question.")
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
+    if any(entry.kind == PROPOSAL for entry in entries):
+        notice = Note(text=f"{peer.name} has proposed a change, which needs its owner's approval.")
     return None if is_to_team else notice, True  # The routing asks the next teammate.
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.runner.control import apply_control
+from peer.agents.runner.lifecycle import CANCELLATION_NOTICE
 from peer.agents.status import AgentSummary, list_agents, open_agent_records, open_local_agents
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.store import TurnStore
@@ -80,9 +81,15 @@ def find_last_messages(host: LocalPeer) -> dict[str, Message | None]:
     messages: dict[str, Message | None] = dict.fromkeys(names)
     for name in names:
         with suppress(SomaError):  # One damaged agent must not hide the others.
-            for message in list_conversation(host, name, _RECENT_MESSAGES)[-1:]:
+            recent = list_conversation(host, name, _RECENT_MESSAGES)
+            for message in [each for each in recent if not is_cancellation_notice(each)][-1:]:
                 messages[name] = message if message.sender == name else None
     return messages
+
+
+def is_cancellation_notice(message: Message) -> bool:
+    """Return whether a message only says that its author's owner has cancelled a request."""
+    return message.auto and message.text == CANCELLATION_NOTICE.format(message.sender)
 
 
 def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int) -> list[Message]:

@@ -6,14 +6,17 @@ days late, so a resume never lifts a later pause, and a cancel never ends later 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from peer.agents.connections.store import CallStore
 from peer.agents.runner.lifecycle import CANCELLATION_NOTICE, drop_latest_turn
-from peer.agents.turns.causes import find_cause_message
+from peer.agents.turns.causes import find_cause_message, get_text
 from peer.agents.turns.limits import find_obstacle, pause_agent, resume_agent
-from peer.agents.turns.store import TurnStore
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import one_line
+from peer.home.text import format_count, one_line
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.policy import is_from_owner
 from soma_protocol import limits
@@ -77,10 +80,26 @@ def _cancel(agent: LocalPeer, requested_at_ms: int | None) -> tuple[bool, str]:
             queue_reply(agent, message, notice)
     others = _name_open_turns(agent)
     rest = f". It goes on with {others}, unless you cancel again" if others else ""
-    return True, f"has cancelled turn {turn.id}; its actions so far stand{rest}"
+    work = _describe_work(agent, turn, requests)
+    return True, f"has cancelled {work}; its actions so far stand{rest}"
 
 
 def _name_open_turns(agent: LocalPeer) -> str:
     causes = agent.home[TurnStore].list_causes("pending", "waiting")
     ids = {cause.turn_id for cause in causes if cause.journal_id and cause.turn_id}
     return ", ".join(f"turn {turn_id}" for turn_id in sorted(ids))
+
+
+def _describe_work(agent: LocalPeer, turn: TurnRecord, requests: Sequence[Cause]) -> str:
+    """Name what a cancelled turn was for, because the owner may have had other work in mind."""
+    text = f"turn {turn.id}"
+    message = find_cause_message(agent, requests[0])
+    if message and is_from_owner(agent, message):
+        text += f" (“{one_line(get_text(message), 40)}”)"
+    elif subject := agent.short_name(message.author) if message else requests[0].routine:
+        text += f" (for {subject})"
+    calls = agent.home[CallStore].list_open()
+    count = sum(call.state == "held" and call.journal_id == turn.journal_id for call in calls)
+    if count and not agent.home[TurnStore].list_requests(turn.journal_id):
+        text += f" and {format_count(count, 'call')} that awaited approval"
+    return text

@@ -173,7 +173,10 @@ def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
 
 def _format_status(chat: Chat) -> str:
     items = [
-        item for item in list_action_items(chat.peer) if item.needs_user or item.severity == "warn"
+        item
+        for item in list_action_items(chat.peer)
+        if item.needs_user or item.severity == "warn"
+        if item.kind != "agent_message"  # Unread mail, which comes to this chat anyway.
     ]
     items.sort(key=lambda item: not item.needs_user)
     lines = [f"! {one_line(item.text, _MAX_STATUS_LINE_CHARS)}" for item in items]

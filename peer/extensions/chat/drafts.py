@@ -62,6 +62,7 @@ def add_draft(chat: Chat, event: Event, outcome: Outcome, reference: Reference) 
         event.files,
         agent,
         reference.message_id,
+        is_follow_up=bool(agent) and agent == progress.agent,
     )
     drafts = [*progress.drafts, draft]
     if not agent:
@@ -164,7 +165,12 @@ def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:
         drafts = [retried if each.id == draft.id else each for each in chat.load().drafts]
         outcome.commit(None if draft.failure_count else notice, drafts=drafts)
         return
-    outcome.commit(format_reply(describe_sent(chat.peer, sent), draft.agent))
+    receipt = describe_sent(chat.peer, sent)
+    if receipt == SENT and draft.is_follow_up and not draft.failure_count:
+        outcome.commit()
+        chat.bot.show_typing()
+    else:
+        outcome.commit(format_reply(receipt, draft.agent))
 
 
 def _build_content(chat: Chat, draft: Draft) -> tuple[str, list[AttachmentSource]]:

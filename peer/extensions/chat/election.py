@@ -18,7 +18,18 @@ from peer.trust.members import is_steward
 def list_accounts_to_read(peer: LocalPeer) -> list[BotAccount]:
     """Return the bots in this machine's settings that no other machine reads."""
     accounts = list_accounts(peer.settings)
-    shared = list_shared_accounts(peer) if accounts else []
+    return _select_won(peer, peer.address, accounts) if accounts else []
+
+
+def list_services_read_by(peer: LocalPeer, machine: str) -> list[str]:
+    """Return the services whose chat another machine reads, given its full address."""
+    accounts = [account for address, account in list_shared_accounts(peer) if address == machine]
+    return [account.service for account in _select_won(peer, machine, accounts)]
+
+
+def _select_won(peer: LocalPeer, machine: str, accounts: list[BotAccount]) -> list[BotAccount]:
+    rivals = list_shared_accounts(peer)
+    rivals += [(peer.address, account) for account in list_accounts(peer.settings)]
 
     def rank(address: str, account: BotAccount) -> tuple[int, bool, str]:
         return -account.paired_at, not is_steward(peer, address), address
@@ -27,8 +38,8 @@ def list_accounts_to_read(peer: LocalPeer) -> list[BotAccount]:
         account
         for account in accounts
         if not any(
-            _is_same_bot(account, other) and rank(address, other) < rank(peer.address, account)
-            for address, other in shared
+            _is_same_bot(account, other) and rank(address, other) < rank(machine, account)
+            for address, other in rivals
         )
     ]
 

@@ -16,6 +16,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.interfaces.chat import Notification, NotificationFile, quote_text
+from peer.interfaces.conversation import is_cancellation_notice
 from peer.interfaces.views.questions import is_for_user
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine
@@ -124,6 +125,7 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
     request = _find_request(holder, stored) if agent else None
     is_awaited = request is not None and stored.stored_at - request.stored_at < _AWAITED_REPLY_MS
     received = find_message(peer, stored.id)
+    is_own_doing = bool(agent) and is_cancellation_notice(message)
     return Notification(
         stored.id,
         heading + quote_text(message.text, max_chars=None),
@@ -138,5 +140,5 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
         is_question=message.kind == "question",
         at_ms=stored.stored_at,
         is_urgent=is_critical or is_awaited,
-        is_seen=received is not None and received.read_at is not None,
+        is_seen=is_own_doing or (received is not None and received.read_at is not None),
     )

@@ -13,6 +13,7 @@ from datetime import datetime
 from peer.agents.live.presence import is_watched, list_shown
 from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.extensions.chat.election import list_services_read_by
 from peer.extensions.chat.mail import find_machine, list_mail
 from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.chat.silence import build_silence_notification
@@ -82,7 +83,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
         if item.id and _stands_for_message(peer, item):
             open_mail[item.id] = item
         elif item.kind == "silent_machine":
-            entries.append(build_silence_notification(peer, load_states(peer), item))
+            entries.append(_describe_silence(peer, item))
         elif item.kind == "admission" and item.subject in agents:
             entries.append(_describe_new_agent(peer, item))
         elif item.kind == "approval":
@@ -111,6 +112,15 @@ def _stands_for_message(peer: LocalPeer, item: ActionItem) -> bool:
     message = find_message(peer, item.id or "") if item.kind == "message" else None
     is_alert = message is not None and message.kind == "alert" and not message.auto
     return is_alert or item.kind == "question"
+
+
+def _describe_silence(peer: LocalPeer, item: ActionItem) -> Notification:
+    """Report a dead machine, and how to move the chats that it has read."""
+    entry = build_silence_notification(peer, load_states(peer), item)
+    services = list_services_read_by(peer, peer.full_address(item.subject))
+    commands = [f"peer config connect {service}" for service in services]
+    advice = f"→ nobody reads what you write to the bot until {item.subject} is back, or you run:"
+    return entry._replace(text="\n".join([entry.text, advice, *commands])) if commands else entry
 
 
 def _describe_item(peer: LocalPeer, item: ActionItem) -> Notification:

@@ -27,6 +27,7 @@ class Draft(NamedTuple):
         agent: The recipient, or "" until the user has chosen one.
         reply_to: The start of the ID of the message that it replies to, if any.
         failure_count: The number of failed attempts to send it.
+        is_follow_up: Whether the previous message had the same recipient.
     """
 
     id: str
@@ -37,6 +38,7 @@ class Draft(NamedTuple):
     agent: str
     reply_to: str
     failure_count: int = 0
+    is_follow_up: bool = False
 
 
 class Progress(NamedTuple):

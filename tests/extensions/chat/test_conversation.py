@@ -47,8 +47,8 @@ def list_states(chat: TeamChat) -> list[str]:
 
 def test_plain_text_continues_with_the_agent_that_was_last_written_to(make_chat) -> None:
     chat = make_chat(books=shout, clerk=shout)
-    _, answer = chat("/ask Books one")
-    receipt, _ = chat("two")
+    receipt, answer = chat("/ask Books one")
+    assert (len(chat("two")), chat.typing_count) == (1, 2)
     chat("/ask clerk")
     chat("three")
     chat("four", reply_to=answer)
@@ -145,6 +145,23 @@ def test_stop_ends_a_waiting_turn_and_starts_none(make_chat) -> None:
     assert chat.team.briefings["books"][-1].messages[0].kind == "question"
 
 
+def test_stop_gets_one_reply_that_names_the_work_and_keeps_the_last_agent(make_chat) -> None:
+    """NOTIFY-10."""
+    chat = make_chat(books=lambda turn: turn.ask(OWNER, "Which?") and None, clerk=shout)
+    chat("/ask books Paint the door")
+    chat("/ask clerk")
+    [reply] = chat("stop")
+    assert "Paint the door" in reply.text
+    chat("one")
+    assert chat.team.list_texts("clerk") == [["one"]]
+
+
+def test_status_does_not_ask_to_read_what_the_chat_has_shown(make_chat) -> None:
+    chat = make_chat(books=lambda turn: turn.send(OWNER, "Looking.") and "Done.")
+    chat("one")
+    assert "!" not in chat("/status")[0].text
+
+
 def test_stop_keeps_a_waiting_message_from_starting_a_turn(make_chat) -> None:
     chat = make_chat(books=shout, clerk=shout)
     for text in ("/ask books one", "two"):
@@ -180,6 +197,7 @@ def test_kill_at_any_commit_neither_loses_nor_repeats_a_message(make_chat, monke
             if next(steps) == 0:
                 raise Killed
 
+        Chat(chat.owner, chat.bot).save(agent="")  # A first message has a receipt.
         chat.messages.clear()
         chat.type(str(fatal_step))
         with monkeypatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
@@ -203,7 +221,7 @@ def test_failing_event_or_download_delays_no_other(make_chat, monkeypatch) -> No
         patch.setattr(chat.bot, "download", fail)
         chat.type("/status")
         chat.send_photo(b"image", "photo")
-        assert len(chat("text")) == 4
+        assert len(chat("text")) == 3
     chat()
     assert chat.team.list_texts("books") == [["text"], ["photo"]]
 

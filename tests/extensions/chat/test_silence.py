@@ -7,7 +7,11 @@ from contextlib import closing
 import pytest
 
 from peer import Peer
+from peer.extensions.chat.notifier_exchange import share_targets
+from peer.home.config.settings import load_settings
+from peer.home.config.settings_editor import update_settings
 from soma_protocol import HOUR_MS
+from tests.support.bots.memory import MemoryPhone
 from tests.support.notified_shop import NotifiedShop, shop
 
 __all__ = ["shop"]
@@ -80,3 +84,19 @@ def test_closed_laptop_is_reported_only_if_its_agent_has_work(shop: NotifiedShop
     Peer.from_local(shop.agent).send("books", "Is it paid?", kind="question")
     shop.run(shop.host, shop.agent, minutes=2)
     assert shop.list_senders("peer agent move books") == ["server"]
+
+
+@pytest.mark.parametrize("is_reader_dead", [False, True])
+def test_death_of_the_reader_comes_with_the_command_that_moves_the_chat(
+    shop: NotifiedShop, is_reader_dead: bool, tmp_path, monkeypatch
+) -> None:
+    phone = MemoryPhone().install(monkeypatch)
+    reader = shop.host if is_reader_dead else shop.kay
+    update_settings(reader.folder or "", phone.write_settings(tmp_path))
+    reader.settings = load_settings(reader.folder or "", {})
+    share_targets(reader)
+    shop.run(minutes=4)
+    ask(shop)
+    shop.run(shop.kay, minutes=14)
+    [text] = [text for text in phone.texts if MOVE in text]
+    assert ("peer config connect telegram" in text) == is_reader_dead

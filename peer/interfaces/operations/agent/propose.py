@@ -47,5 +47,5 @@ def propose(
     proposal = propose_change(peer, path, text, old)
     line = f"You have already proposed this, and it is {proposal.state}."
     if proposal.state == "waiting":
-        line = "Proposed. Tell your owner that it takes effect only after `peer approve`."
+        line = "Proposed. Tell your owner that it takes effect only once they approve it."
     return Result(proposal, [Note(line)])  # Stdout is the final text.
