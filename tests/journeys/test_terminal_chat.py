@@ -104,7 +104,7 @@ def test_local_agent_exchanges_files_asks_back_and_proposes(laptop: Account) -> 
     with open_chat(laptop, "clerk", [sys.executable, "-c", ABSENT_AT_ONCE]) as terminal:
         terminal.wait_for_text("Got the answer Birch.")
         laptop("send", "clerk", "Report.")
-        terminal.wait_for_text("Got the note Report.")
+        terminal.wait_for_text("| Got the note Report.")  # The live output has no margin.
         assert len(laptop("inbox", "--json").json) == 1
     assert laptop("inbox", "--json").json == []
 
