@@ -84,6 +84,14 @@ def format_usd(dollars: float) -> str:
     return f"${dollars:.2f}" if dollars >= 0.01 or not dollars else f"${max(dollars, 0.0001):.4f}"
 
 
+def format_cost(row: Row) -> str:
+    """Format a group's cost, with a `+` if some of its runs have reported none."""
+    cost = format_usd(row["cost"])
+    if not row["unpriced_runs"]:
+        return cost
+    return f"{cost}+" if row["cost"] or row["unpriced_runs"] < row["runs"] else "not reported"
+
+
 def collapse_whitespace(text: str) -> str:
     """Replace each run of whitespace, including line breaks, with one space, and trim the ends."""
     return " ".join(text.split())

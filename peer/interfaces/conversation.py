@@ -21,6 +21,7 @@ from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.bus.mail.send import Sent, send_items
 from peer.bus.mail.sender import find_message
+from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
 from peer.home.clock import sleep_ms
 from peer.home.item_kinds import load_stored_item
@@ -38,6 +39,7 @@ from soma_protocol.messages import Answer, Body, Control, ControlAction, Control
 if TYPE_CHECKING:
     from peer.bus.mail.attachments import AttachmentSource
 
+SENT = "Sent."  # The whole state if nothing keeps the recipient from a message.
 CONFIRMATION_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 500
 # A turn reads its whole thread, so a long one ends at the next break in the conversation.
@@ -173,6 +175,13 @@ def send_to_agent(
     with suppress(SomaError):  # The message is stored, and the next tick starts the turn.
         tick_unattended_agents(host)
     return sent
+
+
+def describe_sent(peer: LocalPeer, sent: Sent) -> str:
+    """Return the state of a new message, with anything that keeps its recipient from it."""
+    states = {"delivered": SENT, "queued": "Queued.", "held": "A steward must approve it first."}
+    obstacles = [entry.describe() for entry in explain_sent(peer, sent)]
+    return "\n".join([states[sent.state], *sent.warnings, *obstacles])
 
 
 def _require_agent(name: str, names: Sequence[str]) -> None:

@@ -333,7 +333,8 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/git_remote/mirror.py": {"open_mirror"},
     "peer/extensions/tasks/git/command.py": {"_read_version"},
     "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
-    "peer/extensions/chat/jobs.py": {"_started"},
+    "peer/extensions/chat/jobs.py": {"_pings", "_started"},
+    "peer/interfaces/web/agent.py": {"_read_copied_notes"},  # Keyed by a commit.
     "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
     "peer/agents/runner/launcher.py": {"_started"},
     "peer/agents/routines/checks.py": {"_started"},

@@ -16,7 +16,7 @@ from peer.extensions.chat.progress import Chat, Outcome
 from peer.home.extension_points import list_hooks
 from peer.home.text import format_count, format_usd, one_line
 from peer.interfaces.chat import ChatCommand, ChatHooks
-from peer.interfaces.conversation import control_agents
+from peer.interfaces.conversation import control_agents, describe_sent
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
@@ -101,7 +101,7 @@ def _write(chat: Chat, word: str, event: Event, outcome: Outcome) -> None:
     _refuse_files(event)
     queued = format_reply(f"To {author}: Queued.")
     sent = send_reply(peer, target, text, in_transaction=lambda: outcome.commit(queued))
-    outcome.commit(format_reply(f"To {author}: {drafts.describe_sent(peer, sent)}"))
+    outcome.commit(format_reply(f"To {author}: {describe_sent(peer, sent)}"))
 
 
 def _run_command(chat: Chat, word: str, event: Event, outcome: Outcome) -> str:
@@ -164,7 +164,7 @@ def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
             chat.save(drafts=kept)
             lines.append(f"Discarded {format_count(count, 'unsent message')}.")
         lines.append("Only /pause keeps routines and mail from starting turns.")
-    if action == "pause":
+    if action == "pause" and any(each.is_applied or each.request_id for each in outcomes):
         lines.append("Continue with /resume.")
     if action != "resume" and not names:
         lines += filter(None, (hooks.describe_work(chat.peer) for hooks in list_hooks(ChatHooks)))

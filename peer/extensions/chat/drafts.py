@@ -13,19 +13,16 @@ from collections.abc import Collection, Mapping, Sequence
 
 from peer.bus.mail.attachments import MAX_FILE_BYTES, AttachmentSource
 from peer.bus.mail.message import Message
-from peer.bus.mail.send import Sent
-from peer.bus.mail.wake_report import explain_sent
 from peer.extensions.chat.bots.base import MAX_BUTTONS, Button, Event, OutgoingMessage, SendError
 from peer.extensions.chat.formatting import Reference, format_reply, hash_name
 from peer.extensions.chat.progress import Chat, Draft, Outcome, Progress
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
-from peer.interfaces.conversation import find_last_messages, send_to_agent
+from peer.interfaces.conversation import SENT, describe_sent, find_last_messages, send_to_agent
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import NotFoundError, UsageError
 
-SENT = "Sent."  # The whole reply if nothing keeps the recipient from a message.
 MAX_DRAFTS = 100
 MAX_ATTEMPTS = 60
 _MAX_CHOICE_WAIT_MS = 24 * HOUR_MS
@@ -187,10 +184,3 @@ def _build_content(chat: Chat, draft: Draft) -> tuple[str, list[AttachmentSource
 
 def _wrap_file(name: str, content: bytes) -> AttachmentSource:
     return AttachmentSource(name, lambda: [content])
-
-
-def describe_sent(peer: LocalPeer, sent: Sent) -> str:
-    """Return the state of a new message, with anything that keeps its recipient from it."""
-    states = {"delivered": SENT, "queued": "Queued.", "held": "A steward must approve it first."}
-    obstacles = [entry.describe() for entry in explain_sent(peer, sent)]
-    return "\n".join([states[sent.state], *sent.warnings, *obstacles])

@@ -17,7 +17,7 @@ from peer.extensions.chat.bots.base import Event, SendError
 from peer.extensions.chat.buttons import handle_press
 from peer.extensions.chat.commands import handle_message
 from peer.extensions.chat.delivery import end_backoff, open_detector
-from peer.extensions.chat.drafts import SENT, send_draft
+from peer.extensions.chat.drafts import send_draft
 from peer.extensions.chat.election import list_accounts_to_read
 from peer.extensions.chat.formatting import format_reply
 from peer.extensions.chat.notifier_exchange import identify_target
@@ -27,6 +27,7 @@ from peer.extensions.chat.wire import BotAccount, Service
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.conversation import SENT
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 

@@ -23,7 +23,7 @@ from peer.home.agent_facts import list_agent_folders
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in, state_keys, statistics
-from peer.home.storage.database import Database
+from peer.home.storage.database import Database, Store
 from peer.home.storage.mail.messages import MAIL_KINDS_SQL
 from peer.home.storage.paths import DATABASE_FILE
 from soma_protocol import DAY_MS
@@ -39,8 +39,15 @@ BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls change nothing in the home.
 # Marks a scan during a tick, which may have missed the items that were not processed yet.
 _INCOMPLETE = " incomplete"
 _SETTLE_MS = 3_000  # A commit becomes visible only some time after its file has changed.
-# By an agent's directory: the state of its files, the monotonic time of that, and its summary.
-_agent_summaries: dict[str, tuple[object, int, str | None]] = {}
+
+
+class _SummaryCache(Store):
+    """The summaries of a host's agents, kept in memory while its home is open."""
+
+    def __init__(self, db: Database) -> None:
+        super().__init__(db)
+        # By directory: the state of its files, the monotonic time of that, and its summary.
+        self.entries: dict[str, tuple[object, int, str | None]] = {}
 
 
 class ScanMark(NamedTuple):
@@ -147,14 +154,15 @@ def _summarize_agent(peer: LocalPeer, folder: str) -> str:
             status = os.stat(os.path.join(folder, name))
             files.append((status.st_mtime_ns, status.st_size))
     now_ms = peer.clock.monotonic_ms()
-    known_files, since_ms, summary = _agent_summaries.get(folder, (None, 0, None))
+    cache = peer.home[_SummaryCache].entries
+    known_files, since_ms, summary = cache.get(folder, (None, 0, None))
     if files != known_files:
         since_ms, summary = now_ms, None
     if summary is None:
         summary = ""
         with suppress(HomeError), closing(open_home_in(folder)) as home:
             summary = summarize_agent_home(home, peer.clock.wall_ms())
-    _agent_summaries[folder] = files, since_ms, summary if now_ms - since_ms > _SETTLE_MS else None
+    cache[folder] = files, since_ms, summary if now_ms - since_ms > _SETTLE_MS else None
     return summary
 
 

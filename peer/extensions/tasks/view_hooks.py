@@ -130,5 +130,4 @@ class TaskViewHooks(ViewHooks):
         return [
             "the repositories of any tasks for it or its squads, with their history",
             "any files sent with --send-copies; replace the secrets in them",
-            "if it was your own machine, your notification URLs and bot token; replace them",
         ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.home.text import Row, format_count, format_duration, format_usd, one_line
+from peer.home.text import Row, format_cost, format_count, format_duration, one_line
 from peer.interfaces.formatting.output import format_age, format_table
 
 _MAX_NAME_CHARS = 32
@@ -13,14 +13,6 @@ _MEMBER_STATES = {
     "silent": "has never reported",
     "external": "is in another cluster",
 }
-
-
-def format_cost(row: Row) -> str:
-    """Format a group's cost, with a `+` if some of its runs have reported none."""
-    cost = format_usd(row["cost"])
-    if not row["unpriced_runs"]:
-        return cost
-    return f"{cost}+" if row["cost"] or row["unpriced_runs"] < row["runs"] else "not reported"
 
 
 def describe_member(member: Row) -> str:

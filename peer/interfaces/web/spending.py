@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from peer.home.text import Row
+from peer.home.text import Row, format_cost
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.spending import describe_member, format_cost
+from peer.interfaces.formatting.spending import describe_member
 from peer.interfaces.views import spending
 from peer.interfaces.web import charts, filters
 from peer.interfaces.web.models import Page, PageRequest

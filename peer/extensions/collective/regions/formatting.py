@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from textwrap import wrap
 
 from peer.extensions.collective.wire.summary import SPENDING_DAYS
-from peer.home.text import Row, format_count, format_minute
+from peer.home.text import Row, format_cost, format_count, format_minute
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.spending import format_cost
 from soma_protocol.governance.documents import describe_halt
 
 _WIDTH = 80

@@ -109,6 +109,7 @@ def revoke(
     lines.append("its holder keeps:")
     lines.append("  its mail and tasks, and everything published in the cluster so far")
     lines += (f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure())
+    lines.append("  if it was your own machine, your notification URLs and bot token; replace them")
     host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
     ability = "delete" if is_encrypted(after) else "read and delete"
     lines.append(f"also remove its access {host}, or it can still {ability} files")
