@@ -9,6 +9,7 @@ import pytest
 from peer.agents.status import list_agents
 from peer.extensions.chat import formatting
 from peer.extensions.chat.bots.base import MessagePart, SendError
+from peer.extensions.chat.bots.markup import parse_markdown
 from peer.extensions.chat.reading import read_chats
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support.bots.chats import make_chat, shout
@@ -39,8 +40,9 @@ def test_crafted_markdown_arrives_without_growing_or_reversing_text(make_chat) -
 def test_notification_that_cannot_be_formatted_blocks_no_other(make_chat, monkeypatch) -> None:
     """NOTIFY-1."""
     chat = make_chat(books=shout)
-    parse = formatting.parse_markdown
-    monkeypatch.setattr(formatting, "parse_markdown", lambda text: parse(str(1 / int(text))))
+    monkeypatch.setattr(
+        formatting, "parse_markdown", lambda text: parse_markdown(str(1 / int(text)))
+    )
     [poison_id] = chat.team.api("books").send(OWNER, "0").ids
     chat.team.clock.advance(1)
     chat.team.api("books").send(OWNER, "1")

@@ -16,7 +16,8 @@ from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.formatting.spending import format_cost, format_spending
+from peer.home.text import format_cost
+from peer.interfaces.formatting.spending import format_spending
 from peer.interfaces.views.spending import collect_usage, summarize_spending
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.peer_documents import Spending, SpendingGroup

@@ -38,7 +38,7 @@ _EVENT_LABELS = {
     examples=["peer message trace", "peer message trace k3vab2c7"],
 )
 def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message]]:
-    """Show a message's delivery and its request, or list pending ones.
+    """Trace a message and its request, or list pending ones.
 
     If agents have a part in it, the whole request is shown as a tree: who asked whom, and each turn
     with its calls, changed files, time and cost. The ID of any of its messages leads to that tree.
