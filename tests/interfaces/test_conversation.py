@@ -88,6 +88,9 @@ def test_question_to_laptop_is_answered_from_server(shop: Shop, is_named: bool) 
     assert shop.server("agent", "log", "clerk", "--json").json[-1]["is_continuation"]
     wait_for_stage(shop.agent, [question_id], "answer", 0, lambda _: None)
     assert not list_direct_questions(shop.kay)
+    request = list_conversation(shop.host, "clerk")[0]
+    events = shop.server("message", "trace", request.id, "--json").json["events"]
+    assert [event["what"] for event in events].count("answered") == 1  # Progress is no answer.
 
 
 def test_text_after_a_cancelled_question_starts_a_turn(shop: Shop) -> None:

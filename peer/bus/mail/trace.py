@@ -15,6 +15,7 @@ from collections.abc import Callable
 from peer.bus.delivery.progress import extract_reported_events
 from peer.bus.mail.hooks import get_routing
 from peer.bus.mail.mailbox import ALL, RESTRICTED, Mailbox
+from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.wake_reasons import DESCRIPTIONS
 from peer.bus.mail.wake_report import NotWoken, explain_recipient
 from peer.home.local_peer import LocalPeer
@@ -116,7 +117,8 @@ def build_trace(
     mailbox = Mailbox(home, identity)
     for stored, reply in mailbox.list_replies(message) if mailbox.is_settled(message) else ():
         author = reply.sender if is_hidden(stored) else reply.sender_address
-        if stored.state not in _UNSENT_STATES:
+        is_progress = reply.details.get("is_interim") and reply.priority == FYI_PRIORITY
+        if stored.state not in _UNSENT_STATES and not is_progress:
             answered.append((stored.stored_at, "answered", f"by {author}, {stored.id[:8]}"))
     route, bridge_events = _reconstruct_route(home, identity, message, is_hidden(message))
     if message.is_local and _is_cross_cluster(identity, message):
