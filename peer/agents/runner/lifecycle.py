@@ -356,7 +356,7 @@ def drop_latest_turn(
         NotFoundError: There is no such turn.
     """
     store = peer.home[TurnStore]
-    with peer.home.db.atomic():
+    with peer.home.db.atomic(durable=True):
         begun = [
             cause
             for cause in store.list_causes(*UNFINISHED_REQUEST_STATES)

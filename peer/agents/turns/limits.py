@@ -212,7 +212,7 @@ def pause_agent(peer: LocalPeer, requested_at_ms: int | None = None) -> None:
         requested_at_ms: The Unix time of the owner's request, if that was made earlier.
     """
     now_ms = peer.clock.wall_ms()
-    with peer.home.db.atomic():
+    with peer.home.db.atomic(durable=True):
         latest_ms = max(peer.home.state.get(state_keys.AGENT_PAUSED_AT), requested_at_ms or now_ms)
         peer.home.state.put(state_keys.AGENT_PAUSED_AT, min(latest_ms, now_ms))
 
@@ -220,7 +220,7 @@ def pause_agent(peer: LocalPeer, requested_at_ms: int | None = None) -> None:
 def resume_agent(peer: LocalPeer) -> int:
     """End a pause, a backoff and a handover. Retry the failed and held causes, and count them."""
     store = peer.home[TurnStore]
-    with peer.home.db.atomic():
+    with peer.home.db.atomic(durable=True):
         peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
         peer.home.state.put_all({state_keys.HANDOVER_TO: None, state_keys.IS_HANDED_OVER: None})
         peer.home.state.delete(state_keys.IS_FOLDER_RELEASED)
