@@ -298,8 +298,8 @@ def list_operations(noun: str = "") -> list[Operation[Any, ..., Any]]:
     return [each for _, each in sorted(_operations.items()) if each.function.__module__ in modules]
 
 
-def list_tool_operations(kind: ServerKind) -> list[Operation[Any, ..., Any]]:
-    """Return the operations that have a kind of server among their callers, sorted by their words.
+def list_tool_operations(kind: CallerKind) -> list[Operation[Any, ..., Any]]:
+    """Return the operations that a kind of server or a chat can call, sorted by their words.
 
     Importing all operations would add a third to the cost of a turn, so this imports only the
     modules whose source has the kind as a string literal, other than as the key of a dictionary.

@@ -14,7 +14,7 @@ from typing import Any
 from click import unstyle
 
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.operation import Operation, list_operations
+from peer.interfaces.operation import Operation, list_tool_operations
 from peer.interfaces.parameters import Parameter
 from soma_protocol.errors import UsageError
 
@@ -24,8 +24,9 @@ ChatOperation = Operation[Any, ..., Any]
 def list_chat_operations(taken: Collection[str]) -> dict[str, ChatOperation]:
     """Return the operations of the chat by command, such as `/tell`, avoiding the taken ones."""
     commands: dict[str, ChatOperation] = {}
-    for operation in sorted(list_operations(), key=lambda each: each.words.split()[0] != "task"):
-        if "chat" in operation.callers and not operation.signs:
+    operations = list_tool_operations("chat")
+    for operation in sorted(operations, key=lambda each: each.words.split()[0] != "task"):
+        if not operation.signs:
             command = f"/{operation.words.split()[-1]}"
             if command in commands or command in taken:
                 command = f"/{operation.words.replace(' ', '_')}"

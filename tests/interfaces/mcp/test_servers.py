@@ -14,7 +14,6 @@ from peer.home.storage.paths import get_home_root
 from peer.interfaces import operation
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import main
-from peer.interfaces.operation import ServerKind
 from soma_protocol.errors import UsageError
 from tests.support.turns import Team
 
@@ -45,8 +44,10 @@ def test_turn_gets_the_tools_of_the_core(tmp_path: Path) -> None:
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("kind", ["turn", "session", "task"])
-def test_search_of_the_sources_finds_every_operation_with_a_tool(kind: ServerKind) -> None:
+@pytest.mark.parametrize("kind", ["turn", "session", "task", "chat"])
+def test_search_of_the_sources_finds_every_operation_with_a_tool(
+    kind: operation.CallerKind,
+) -> None:
     expected = [each for each in operation.list_operations() if kind in each.callers]
     assert operation.list_tool_operations(kind) == expected
 
