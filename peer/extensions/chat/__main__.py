@@ -118,6 +118,7 @@ class _LoopThread(Thread):
                     if self._stopping.is_set():
                         return
                     wait = next(rounds)
+                    peer.home.db.release_memory()
                 wait()
 
 

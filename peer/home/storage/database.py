@@ -361,6 +361,10 @@ class Database:
         if mode != "delete":
             raise HomeError(f"{self.path} is still in use ({mode})", "try again in a moment")
 
+    def release_memory(self) -> None:
+        """Free the page cache, for a connection that stays open while it is idle."""
+        self.read("PRAGMA shrink_memory")
+
     def close(self) -> None:
         """Close the connection."""
         self._connection.close()

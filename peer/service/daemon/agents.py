@@ -88,6 +88,7 @@ class HostedAgents:
             if run_monitored_tick(agent.peer).state == "busy":
                 self._deferred.add(folder)
             agent.scanner.select_folders()
+            agent.peer.home.db.release_memory()
         except ShareError:
             raise
         except SomaError:
