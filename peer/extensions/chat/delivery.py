@@ -21,6 +21,7 @@ from peer.extensions.chat.state_keys import NOTIFICATION_DUE_AT
 from peer.extensions.chat.target_state import Backoff, Progress, load_progress, save_progress
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
 from peer.home.secrets import SecretDetector
 from peer.home.text import format_count
 from peer.interfaces.chat import ChatHooks, Notification
@@ -175,15 +176,14 @@ def _send_notification(
 
 def _prepare_requests(peer: LocalPeer, channel: Channel, entry: Notification) -> Sequence[Request]:
     """Treat a text that crashes its formatting as refused, so that it blocks no other."""
-    try:
-        return channel.prepare(entry)
-    except SendError:
-        raise
-    except Exception as error:
-        with suppress(Exception), log_crash(peer, "formatting of a notification"):
-            raise
-        problem = f"formatting failed with {type(error).__name__}"
-        raise SendError(problem, is_permanent=True) from None
+    result = call_safely(channel.prepare, entry)
+    if not isinstance(result, Exception):
+        return result
+    if isinstance(result, SendError):
+        raise result
+    with suppress(type(result)), log_crash(peer, "formatting of a notification"):
+        raise result
+    raise SendError(f"formatting failed with {type(result).__name__}", is_permanent=True)
 
 
 def _describe_refusal(peer: LocalPeer, entry: Notification, *, is_partial: bool) -> str:
