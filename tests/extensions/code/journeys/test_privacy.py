@@ -24,13 +24,16 @@ from watchdog.events import (
 )
 from watchdog.observers import Observer
 
+from peer.agents.replication.channel import STEPS_FILE, WATCH_FILE, Channel
 from peer.bus.delivery import write_heartbeat
 from peer.home.encryption.keyring import get_writing_key
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
 from soma_protocol.encrypted_fields import PUBLIC_FIELDS
 from soma_protocol.governance import texts
+from soma_protocol.live import StepReport, Watch
 from soma_protocol.peer_documents import Heartbeat, select_extra_fields
 from soma_protocol.records import replace
 from soma_registry import inbox, layout, outbox, peer_folder
@@ -45,7 +48,7 @@ from tests.support.servers.nats_servers import running_servers
 pytestmark = [pytest.mark.integration, pytest.mark.posix, pytest.mark.extensions("collective")]
 
 SECURITY_PAGE = ROOT / "docs/security.md"
-PRIVATE_TYPES = ("item", "page", "ballot", "receipt", "summary")
+PRIVATE_TYPES = ("item", "page", "ballot", "receipt", "summary", "steps", "watch")
 AGENT = """
 cat .env list.txt
 if [ -e price.txt ]; then echo {result}; else echo BROKEN {output}; fi > new
@@ -201,6 +204,12 @@ def write_every_field(peer: LocalPeer, canaries: Canaries) -> None:
             name = body_type.__name__.lower()
             body = texts.encrypt_texts(wire.trusted(body_type, documents[name]), key)
             documents[name] = wire.dump(body)
+        # A channel encrypts on any network, so the test of the search writes these below instead.
+        scout = get_authorization(peer).find_member("scout")
+        assert scout is not None
+        channel = Channel(peer, scout, "clerk")
+        channel.publish_document(STEPS_FILE, wire.trusted(StepReport, documents.pop("steps")))
+        channel.publish_document(WATCH_FILE, wire.trusted(Watch, documents.pop("watch")))
     peer.share.write(f"{layout.CHARTER}/documents.json", canonical.encode(documents))
 
 
