@@ -1,6 +1,6 @@
 """Report a turn's latest steps to the machines on which a chat with its agent is open (LIVE-3).
 
-The steps stay in memory until somebody watches. A report replaces the previous one, in the turn's
+The steps stay in memory until the owner watches. A report replaces the previous one, in the turn's
 directory for its own machine and in the shared folder for another. No failure disturbs the turn.
 """
 

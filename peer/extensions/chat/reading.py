@@ -139,7 +139,7 @@ def _answer_failure(chat: Chat, outcome: Outcome) -> Iterator[None]:
                 yield
             except SomaError as error:
                 outcome.commit(format_reply(f"Not done: {error}"))
-    except Exception as error:  # noqa: BLE001
+    except Exception as error:  # noqa: BLE001 - One bad event must not block a later "stop".
         problem = f"That failed with {type(error).__name__}, and may be partly done"
         outcome.commit(format_reply(f"{problem}. The log on {chat.peer.name} has the details."))
 

@@ -2,7 +2,7 @@
 
 Each survivor knows a different part of the waiting work, so any of them may be the only one to
 notice. They take turns: the first reports at once and tells the others, and each further one waits
-long enough to hear of that. A steward's machine is last, because nobody knows whether it is on.
+long enough to hear of that. A steward's machine is last, because it may be off unnoticed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Which messages join which turns, and what becomes of them."""
+"""Test the selection and delivery of steering messages."""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ def test_steps_arrive_once_masked_and_bounded(shop: Shop, machine: str) -> None:
 
 
 @on_each_machine
-def test_killed_chat_expires_and_what_it_has_shown_stays(shop: Shop, machine: str) -> None:
+def test_killed_chat_expires_and_keeps_its_shown_ids(shop: Shop, machine: str) -> None:
     """LIVE-2."""
     host = getattr(shop, machine)
     with AgentWatch(host, "clerk") as first:

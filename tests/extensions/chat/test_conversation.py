@@ -156,7 +156,7 @@ def test_stop_gets_one_reply_that_names_the_work_and_keeps_the_last_agent(make_c
     assert chat.team.list_texts("clerk") == [["one"]]
 
 
-def test_status_does_not_ask_to_read_what_the_chat_has_shown(make_chat) -> None:
+def test_status_omits_unread_mail_that_the_chat_has_delivered(make_chat) -> None:
     chat = make_chat(books=lambda turn: turn.send(OWNER, "Looking.") and "Done.")
     chat("one")
     assert "!" not in chat("/status")[0].text

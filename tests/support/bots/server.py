@@ -1,4 +1,4 @@
-"""What the local servers of the chat services share."""
+"""The common base of the local Telegram and Discord servers."""
 
 from __future__ import annotations
 

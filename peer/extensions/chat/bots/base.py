@@ -71,7 +71,7 @@ class OutgoingFile(NamedTuple):
 
 
 class OutgoingMessage(NamedTuple):
-    """A message for the user, of any length. It mentions nobody and has no link previews.
+    """A message for the user, of any length. It has no mentions and no link previews.
 
     Attributes:
         text: The text, which is shown literally unless `is_markdown` is set.

@@ -1,4 +1,4 @@
-"""What only one of the chat services has."""
+"""Test the behaviour that is specific to Telegram or Discord."""
 
 from __future__ import annotations
 
