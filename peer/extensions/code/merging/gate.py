@@ -24,7 +24,7 @@ from peer.extensions.code.git.patches import FilePatch, escape_bytes, read_patch
 from peer.extensions.code.merging.hidden_content import classify_content, list_colliding_paths
 from peer.extensions.code.merging.ranges import Range, list_ranges
 from peer.extensions.code.merging.self_running import Triggers, classify_attachment
-from peer.extensions.code.merging.unmerged import TaskCommit, read_commit
+from peer.extensions.code.merging.unmerged import TaskCommit, read_cached_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
 from peer.extensions.tasks.git.message_text import remove_invisible
 from peer.extensions.tasks.git.objects import read_blob
@@ -225,7 +225,9 @@ class _Inspector:
     def inspect_task(self) -> tuple[list[Finding], str]:
         """Return the findings in the task's files, and a digest of its whole change."""
         task = self._task
-        commits = [read_commit(self._mirror, task, name) for name in list_shown_commits(task)]
+        commits = [
+            read_cached_commit(self._mirror, task, name) for name in list_shown_commits(task)
+        ]
         steps = [(step.parent, step.commit) for step in commits]
         combined = list_ranges(self._peer, self._mirror, commits)
         changes = [_digest_change(file) for span in combined for file in self._read_patches(span)]

@@ -8,9 +8,9 @@ refs of its repository are unchanged. Archived tasks are skipped while their bra
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
-from functools import cache
+from functools import cache, partial
 
 from peer.extensions.code.merging.errors import StrandedError
 from peer.extensions.code.merging.history import compare_tasks
@@ -21,7 +21,6 @@ from peer.extensions.code.merging.unmerged import (
     UserBranch,
     describe_target,
     list_unmerged_tasks,
-    open_task_branch,
     read_commit,
     split_by_target,
 )
@@ -84,8 +83,9 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, None)  # Retention must notice a failure.
                 located, repository = _follow_repository(peer, queue, worktree)
-                is_complete = _compare_queue(peer, located, repository, changed)
-                _report_stranded_tasks(peer, located, repository)
+                open_branch = cache(partial(_open_branch, peer, queue.id, repository))
+                is_complete = _compare_queue(peer, located, repository, open_branch, changed)
+                _report_stranded_tasks(peer, located, open_branch)
                 is_complete &= update_user_branch(peer, located, repository)
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, stamp if is_complete else None)
@@ -114,7 +114,8 @@ def record_merge(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], hea
                 record = MergeRecord(branch.name, head, arrivals)
                 # An earlier head stays, because the refresh has to notice if it was lost.
                 heads = _load_heads(peer, branch.queue)
-                if git.is_ancestor(heads.get(branch.name, head), head):
+                earlier = heads.get(branch.name, head)
+                if earlier in (branch.head, head) or git.is_ancestor(earlier, head):
                     _store_heads(peer, branch.queue, heads | {branch.name: head})
             store_merge_record(peer, task, record)
         is_same_worktree = branch.repository.path == branch.queue.path  # Each has its own HEAD.
@@ -167,6 +168,12 @@ def _follow_repository(
     return queue, repository
 
 
+def _open_branch(
+    peer: LocalPeer, queue_id: str, repository: UserRepository | None, name: str
+) -> UserBranch:
+    return UserBranch(peer, peer.home[MergeQueueStore].get(queue_id), name, repository=repository)
+
+
 def _select_done(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     """Return the done tasks with commits, except those about which a forge decides."""
     return [
@@ -192,7 +199,11 @@ def _store_heads(peer: LocalPeer, queue: MergeQueue, heads: dict[str, str]) -> N
 
 
 def _compare_queue(
-    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None, changed: list[Task]
+    peer: LocalPeer,
+    queue: MergeQueue,
+    repository: UserRepository | None,
+    open_branch: Callable[[str], UserBranch],
+    changed: list[Task],
 ) -> bool:
     """Store the records of a queue's done tasks, and return whether all could be compared.
 
@@ -201,13 +212,16 @@ def _compare_queue(
     if repository is None:
         return False
     heads = _load_heads(peer, queue)
-    has_grown = all(repository.git.is_ancestor(head, name) for name, head in heads.items())
+    try:
+        has_grown = all(open_branch(name).contains(head) for name, head in heads.items())
+    except StrandedError:
+        has_grown = False
     members = peer.home[TaskStore].list_by_queue(queue.id, include_archived=not has_grown)
     heads = heads if has_grown else {}
     is_complete = True
     for tasks in split_by_target(peer, _select_done(peer, members)):
         try:
-            branch = open_task_branch(peer, tasks[0], repository=repository)
+            branch = open_branch(load_merge_record(peer, tasks[0]).branch)
         except StrandedError:  # A task that was merged into a deleted branch stays merged.
             continue
         head = heads[branch.name] = branch.head
@@ -237,14 +251,14 @@ def _compare_queue(
 
 
 def _report_stranded_tasks(
-    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
+    peer: LocalPeer, queue: MergeQueue, open_branch: Callable[[str], UserBranch]
 ) -> None:
     """Keep a problem open while a queue's done tasks lack their branch, repository or commits."""
     unmerged = _select_done(peer, list_unmerged_tasks(peer, queue))
     text = ""
     remedy = ""
     for tasks in split_by_target(peer, unmerged):
-        error = _find_obstacle(peer, tasks, repository)
+        error = _find_obstacle(peer, tasks, open_branch)
         for task in tasks:
             record = load_merge_record(peer, task)
             store_merge_record(peer, task, record._replace(is_stranded=error is not None))
@@ -263,13 +277,12 @@ def _report_stranded_tasks(
 
 
 def _find_obstacle(
-    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository | None
+    peer: LocalPeer, tasks: Sequence[Task], open_branch: Callable[[str], UserBranch]
 ) -> SomaError | None:
     task = tasks[-1]
     try:
-        read_commit(
-            open_task_branch(peer, task, repository=repository).mirror, task, task.code.landed[-1]
-        )
+        branch = open_branch(load_merge_record(peer, task).branch)
+        read_commit(branch.mirror, task, task.code.landed[-1])
     except SomaError as error:
         # Another coordinator's commits may still be on their way.
         if isinstance(error, StrandedError) or task.is_coordinated_here:

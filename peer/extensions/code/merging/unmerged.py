@@ -145,6 +145,10 @@ class UserBranch:
         command = " ".join(["peer task merge", *ids, "--into", quote_argument(current)])
         return StrandedError(problem, f"run `{command}`, or `peer task cancel ID`")
 
+    def contains(self, commit: str) -> bool:
+        """Return whether the commit with this full hash is in the history of `head`."""
+        return commit == self.head or self.repository.git.is_ancestor(commit, self.head)
+
     def format_rebase_command(self, task: Task) -> str:
         """Return the command that rebuilds a task on this branch."""
         if task.options.uncommitted or self.name == get_target(self._peer, task):
@@ -304,14 +308,10 @@ class UserBranch:
 BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
 
 
-def open_task_branch(
-    peer: LocalPeer, task: Task, into: str = "", repository: UserRepository | None = None
-) -> UserBranch:
+def open_task_branch(peer: LocalPeer, task: Task, into: str = "") -> UserBranch:
     """Open the branch into which a task is merged, or the branch `into` of its repository."""
     queue = peer.home[MergeQueueStore].get(task.code.queue)
-    return UserBranch(
-        peer, queue, into or load_merge_record(peer, task).branch, repository=repository
-    )
+    return UserBranch(peer, queue, into or load_merge_record(peer, task).branch)
 
 
 def describe_target(peer: LocalPeer, task: Task, into: str = "") -> str:
@@ -363,7 +363,7 @@ def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
     """
     short_id = task.id[:8]
     try:
-        parents = mirror.git.run("rev-list", "--no-walk", "--parents", commit, "--").split()[1:]
+        parents = mirror.git.read_parents(commit)
     except GitCrashError:
         raise
     except GitError as error:
@@ -378,7 +378,15 @@ def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
         ) from error
     if len(parents) != 1:
         raise _build_invalid_commit_error(task)
+    mirror.git.facts.add("parent", commit, output=parents[0].encode())
     return TaskCommit(task, parents[0], commit)
+
+
+def read_cached_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
+    """Act like `read_commit`, but reuse its answer without proving that the commit still exists."""
+    if parent := mirror.git.facts.get("parent", commit):
+        return TaskCommit(task, parent.decode(), commit)
+    return read_commit(mirror, task, commit)
 
 
 def _build_invalid_commit_error(task: Task) -> SomaError:

@@ -63,7 +63,10 @@ _ENVIRONMENT = {
 }
 # These commands read no working file and write no ref or index, so they start no filter or hook.
 _INERT_COMMANDS = frozenset(
-    ("check-attr", "config", "for-each-ref", "ls-tree", "rev-list", "rev-parse", "show-ref", "var")
+    (
+        *("check-attr", "config", "for-each-ref", "ls-tree", "merge-base"),
+        *("rev-list", "rev-parse", "show-ref", "var"),
+    )
 )
 _PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
 _HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
@@ -334,6 +337,18 @@ class Git:
     def recall_tree(self, name: str) -> str:
         """Return the hash of a commit's tree if git has told it already, or else `name`."""
         return (self.facts.get("tree", name) or b"").decode() or name
+
+    def read_parents(self, commit: str) -> list[str]:
+        """Return the hashes of a commit's parents, and cache its tree and that of one parent.
+
+        Raises:
+            GitError: The repository lacks the commit or a parent.
+        """
+        options = ("--max-count=2", "--no-commit-header", "--format=%H %T %P")
+        rows = [line.split() for line in self.run("rev-list", *options, commit, "--").splitlines()]
+        for name, tree, *_ in rows:
+            self.facts.add("tree", name, output=tree.encode())
+        return rows[0][2:] if rows else []
 
     def read_object_format(self) -> str:
         """Return the repository's hash function: `sha1` or `sha256`."""
