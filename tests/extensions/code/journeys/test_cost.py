@@ -29,6 +29,7 @@ def test_trivial_task_starts_git_fewer_than_120_times_until_it_is_merged(
     wrapper.write_text(f'#!/bin/sh\necho "$1 $5" >> {shlex.quote(str(log))}\nexec {git} "$@"\n')
     wrapper.chmod(0o755)
     monkeypatch.setenv("PATH", f"{wrapper.parent}{os.pathsep}{os.environ['PATH']}")
+    laptop.warm = False  # Warm commands often share a process, and so its cache of git's answers.
 
     task_id = laptop.submit("Fix the price.", "--repo", ".", "--wait")
     assert laptop("task", "merge", "--json").json["merged"] == [task_id]
