@@ -45,7 +45,6 @@ from peer.simulation.recorder import Recorder
 from peer.simulation.results import SimulatedFault, SimulatedTurn, SimulationResult
 from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import (
-    BRIDGE_PREFIX,
     OWNER,
     START_MS,
     AgentGroup,
@@ -53,6 +52,7 @@ from peer.simulation.scenario import (
     OwnerMessage,
     Scenario,
     locate_errors,
+    name_bridge,
     parse_time_ms,
     validate_scenario,
 )
@@ -162,7 +162,7 @@ class _Simulation:
             cluster.add_node(OWNER)
         for first, second in scenario.links:
             near, far = (
-                self._clusters[local].add_node(BRIDGE_PREFIX + remote, LINK_ROLE_PREFIX + remote)
+                self._clusters[local].add_node(name_bridge(remote), LINK_ROLE_PREFIX + remote)
                 for local, remote in ((first, second), (second, first))
             )
             near.partner, far.partner = far, near
@@ -288,7 +288,7 @@ class _Simulation:
         """Begin a fault if `change` is 1, or end it if that is -1. Faults may overlap."""
         if fault.link:
             first, second = fault.link
-            targets = [f"{BRIDGE_PREFIX}{second}@{first}", f"{BRIDGE_PREFIX}{first}@{second}"]
+            targets = [f"{name_bridge(second)}@{first}", f"{name_bridge(first)}@{second}"]
         elif fault.agent:
             targets = [address for _, address in self._scenario.find_agents(fault.agent)]
         else:

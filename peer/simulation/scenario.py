@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from hashlib import sha256
 from typing import Literal
 
 from peer.agents.connections.transport import Call
@@ -244,6 +245,15 @@ def locate_errors(*location: str | int) -> Iterator[None]:
         raise ScenarioError(location, str(error)) from error
 
 
+def name_bridge(remote: str) -> str:
+    """Return the name of a cluster's bridge to the cluster `remote`."""
+    name = BRIDGE_PREFIX + remote
+    if "." not in name and len(name) <= limits.name_chars_max:
+        return name
+    label = name.partition(".")[0][: limits.name_chars_max - 9]
+    return f"{label}-{sha256(remote.encode()).hexdigest()[:8]}"
+
+
 def parse_time_ms(text: str) -> int:
     """Return a time or duration in milliseconds, or raise `UsageError`."""
     return 0 if text in ("0m", "0h", "0d") else parse_duration_ms(text, "it")
@@ -297,7 +307,7 @@ def _check_cluster(scenario: Scenario, name: str) -> None:
 def _validate_clusters(scenario: Scenario) -> None:
     for index, cluster in enumerate(scenario.clusters):
         with locate_errors("clusters", index, "name"):
-            names.check_name(cluster.name)
+            names.check_cluster(cluster.name)
             is_new = all(other.name != cluster.name for other in scenario.clusters[:index])
             _require(is_new, f"two clusters are named {cluster.name}", "rename one")
         for goal_id, text in cluster.goals.items():
