@@ -21,4 +21,4 @@ def ingest_knowledge(peer: LocalPeer, item: Item, audience: str) -> None:
     from soma_protocol.knowledge import extract_topics
 
     topics = dict.fromkeys(extract_topics(item))
-    peer.home.nodes.add(item, audience, topics, peer.home.state.age_days)
+    peer.home.nodes.add(item, audience, topics, peer.home.state.age_days, peer.clock.wall_ms())

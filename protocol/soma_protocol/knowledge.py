@@ -5,7 +5,8 @@ authors are its edges. The graph depends only on the set of items, not on their 
 
 Each author has at most one stance on an insight, and none if it both supports and disputes it. Only
 an insight's author can retract or supersede it. If another peer supersedes it, that counts as a
-dispute.
+dispute. A dispute that calls an insight outdated takes the place of its author's support. It has a
+second edge, `outdates`, which remains if its body is erased.
 """
 
 from __future__ import annotations
@@ -28,7 +29,9 @@ from soma_protocol.opinion import Opinion, discount_stance, fuse_opinions
 from soma_protocol.records import record
 from soma_protocol.words import STOP_WORDS
 
-EdgeKind = Literal["supports", "refutes", "answers", "supersedes", "derived-from", "retracts"]
+EdgeKind = Literal[
+    "supports", "refutes", "answers", "supersedes", "derived-from", "retracts", "outdates"
+]
 InsightState = Literal["current", "not-yet-valid", "expired", "superseded", "retracted"]
 
 OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "retracts")
@@ -53,12 +56,14 @@ STATE_RANK: dict[InsightState, int] = {
 class IncomingEdge:
     """A link in the knowledge graph from a message to an insight, such as an endorsement.
 
-    It holds the kind of link (`link`), and the referring message's author and id.
+    It holds the kind of link (`link`), and the referring message's author and id. `is_outdated`
+    marks a dispute that only says that the fact has changed.
     """
 
     link: EdgeKind
     author: str
     id: str
+    is_outdated: bool = False
 
 
 @record
@@ -97,7 +102,7 @@ def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
         case Endorsement():
             edges = [("supports", reply_to)]
         case Dispute():
-            edges = [("refutes", reply_to)]
+            edges = [("refutes", reply_to), ("outdates", reply_to if body.is_outdated else None)]
         case Retraction():
             edges = [("retracts", reply_to)]
         case Answer():
@@ -155,6 +160,7 @@ def compute_belief(
     doubters = {edge.author for edge in all_edges if edge.link in ("refutes", "supersedes")} - {
         author
     }
+    supporters -= {edge.author for edge in all_edges if edge.is_outdated}
     inconsistent = supporters & doubters
     supporters -= inconsistent
     doubters -= inconsistent

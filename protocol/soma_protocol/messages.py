@@ -230,10 +230,15 @@ class Endorsement:
 
 @record(kw_only=True)
 class Dispute:
-    """The body of a message that contradicts an earlier insight (`ItemHead.re`), with a reason."""
+    """The body of a message that contradicts an earlier insight (`ItemHead.re`), with a reason.
+
+    Attributes:
+        is_outdated: Whether the fact has changed since, so that its author is not at fault.
+    """
 
     kind: ClassVar[str] = "dispute"
     reason: Text
+    is_outdated: bool | None = None
 
 
 @record(kw_only=True)

@@ -53,6 +53,11 @@ NOT_RETRACTED_SQL = (
     " WHERE retracts.target = {0}.id AND retracts.link = 'retracts'"
     " AND retraction.author = {0}.author))"
 )
+# True for a dispute that calls its target outdated.
+IS_OUTDATED_SQL = (
+    "({0}.kind = 'dispute' AND EXISTS (SELECT 1 FROM edge AS outdates"
+    " WHERE outdates.source = {0}.row_id AND outdates.link = 'outdates'))"
+)
 # Opinions are not searched; they are shown with the item that they judge.
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 INDEX_EXISTS_SQL = "SELECT 1 FROM sqlite_master WHERE name = 'knowledge_fts'"
@@ -68,7 +73,8 @@ class KnowledgeNode:
         kind: The item's kind.
         author: The author's full address.
         audience: The recipient's address, `all` if the item was published, or `restricted`.
-        at: The time of writing, by the author's clock.
+        at: The time of writing, by the author's clock. An insight or answer that was dated ahead
+            has the time of its arrival instead (KNOW-111).
         received_day: The home's age in days when the item arrived.
         data: The encoded item.
     """
@@ -120,7 +126,14 @@ class KnowledgeNode:
 class NodeStore(Store):
     """The tables `node`, `node_topic`, `edge` and `endorsement`. Writes require a transaction."""
 
-    def add(self, item: Item, audience: str, topics: Iterable[str], day: int) -> None:
+    def add(
+        self,
+        item: Item,
+        audience: str,
+        topics: Iterable[str],
+        day: int,
+        arrival_ms: int | None = None,
+    ) -> None:
         """Add an item to the graph with its topics and edges. This is idempotent.
 
         An item that arrives both as a direct message and in a feed is public, in either order.
@@ -130,7 +143,11 @@ class NodeStore(Store):
             audience: Its recipient's address, or `all`.
             topics: The topics to file it under.
             day: The home's age in days.
+            arrival_ms: The local wall clock, which limits the date of an insight or answer.
         """
+        at = item.head.at
+        if arrival_ms is not None and item.head.kind in (Insight.kind, Answer.kind):
+            at = min(at, arrival_ms)
         row_id = self._db.insert(
             "INSERT INTO node (id, kind, author, audience, at, received_day, data)"
             " VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (id) DO UPDATE"
@@ -139,7 +156,7 @@ class NodeStore(Store):
             item.head.kind,
             item.head.author,
             audience,
-            item.head.at,
+            at,
             day,
             item.data,
         )
@@ -246,6 +263,7 @@ class NodeStore(Store):
         """
         rows = self._db.read_batched(
             "SELECT edge.target, edge.link, node.author, node.id,"
+            f" {IS_OUTDATED_SQL.format('node')},"
             " max(printf('%020d', node.at) || node.id) FROM edge"
             " JOIN node ON node.row_id = edge.source WHERE edge.target IN (:batch)"
             f" AND edge.link IN ({', '.join(map(repr, link_types))})"
@@ -254,7 +272,9 @@ class NodeStore(Store):
             " THEN node.author ELSE node.id END ORDER BY edge.target, edge.link, node.id",
             ids,
         )
-        return _group_pairs((row[0], IncomingEdge(*row[1:4])) for row in rows)
+        return _group_pairs(
+            (row[0], IncomingEdge(row[1], row[2], row[3], bool(row[4]))) for row in rows
+        )
 
     def get_bridges(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Return the bridges that forwarded each item from another cluster, earliest first.

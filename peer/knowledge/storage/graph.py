@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from peer.home.storage.database import make_placeholders
 from peer.home.storage.nodes import (
+    IS_OUTDATED_SQL,
     NOT_RETRACTED_SQL,
     KnowledgeNode,
     NodeStore,
@@ -22,6 +23,8 @@ from peer.home.storage.nodes import (
 from soma_protocol import canonical
 from soma_protocol.messages import Question
 from soma_protocol.page import ALL, RESTRICTED
+
+_IS_EVIDENCE_SQL = f"NOT {IS_OUTDATED_SQL.format('opinion')}"
 
 
 class OpinionRecord(NamedTuple):
@@ -36,6 +39,8 @@ class OpinionRecord(NamedTuple):
         opinion: The id of the item that states the opinion.
         received_day: The home's age in days when the opinion arrived.
         is_feedback: Whether an agent gave the opinion, rather than a person.
+        is_outdated: Whether it is a dispute that only says that the fact has changed. It then
+            counts against the item, but is no evidence about the author (KNOW-110).
     """
 
     author: str
@@ -46,6 +51,7 @@ class OpinionRecord(NamedTuple):
     opinion: str
     received_day: int
     is_feedback: bool
+    is_outdated: bool = False
 
     @property
     def is_positive(self) -> bool:
@@ -188,20 +194,23 @@ class KnowledgeStore(NodeStore):
         return {row[0] for row in rows}
 
     def list_opinions_about(self, author: str) -> list[OpinionRecord]:
-        """Return other peers' unretracted endorsements and disputes of an author's items."""
-        return self._select_opinions("target.author = ?", author)
+        """Return other peers' unretracted ratings of an author's items, except `outdated`."""
+        return self._select_opinions(f"target.author = ? AND {_IS_EVIDENCE_SQL}", author)
 
     def list_opinions_by(self, witness: str) -> list[OpinionRecord]:
-        """Return a peer's unretracted endorsements and disputes of others' items, oldest first."""
+        """Return a peer's unretracted ratings of others' items, except `outdated`, oldest first."""
         return self._select_opinions(
-            "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')", witness
+            "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')"
+            f" AND {_IS_EVIDENCE_SQL}",
+            witness,
         )
 
     def list_recent_opinions_by(self, witness: str, max_opinions: int) -> list[OpinionRecord]:
         """Return the newest of the opinions that `list_opinions_by` returns, oldest first."""
         return self._select_opinions(
             "opinion.row_id IN (SELECT row_id FROM node WHERE author = ?"
-            " AND kind IN ('dispute', 'endorsement') ORDER BY row_id DESC LIMIT ?)",
+            f" AND kind IN ('dispute', 'endorsement') AND NOT {IS_OUTDATED_SQL.format('node')}"
+            " ORDER BY row_id DESC LIMIT ?)",
             witness,
             max_opinions,
         )
@@ -240,6 +249,7 @@ class KnowledgeStore(NodeStore):
             # Joined last: few rows remain.
             " CROSS JOIN node AS target ON target.id = rating.target"
             " WHERE own.author = ?1 AND own.kind IN ('dispute', 'endorsement')"
+            f" AND NOT {IS_OUTDATED_SQL.format('own')}"
             " AND rating.link IN ('supports', 'refutes') AND prior.link IN ('supports', 'refutes')"
             f" AND other.author NOT IN (?1, target.author) AND {NOT_RETRACTED_SQL.format('other')}"
             " ORDER BY target.id, other.author, other.row_id",
@@ -251,19 +261,20 @@ class KnowledgeStore(NodeStore):
         rows = {}  # By the opinion's row id, because an erased item can arrive again.
         for table in ("node", "erased_node"):
             # The result can be arbitrarily large, so it is not cached.
-            for row_id, *fields, is_feedback in self._db.read(
+            for row_id, *fields, is_feedback, is_outdated in self._db.read(
                 "SELECT opinion.row_id, target.author, target.id, target.kind, edge.link,"
                 " opinion.author, opinion.id, opinion.received_day,"
                 # Quotes inside a text are escaped, so a text cannot match.
                 """ instr(opinion.data, CAST('"auto":true' AS BLOB))"""
-                """ OR instr(opinion.data, CAST('"agent":"' AS BLOB))"""
+                """ OR instr(opinion.data, CAST('"agent":"' AS BLOB)),"""
+                f" {IS_OUTDATED_SQL.format('opinion')}"
                 f" FROM {table} AS target JOIN edge ON edge.target = target.id"
                 " JOIN node AS opinion ON opinion.row_id = edge.source"
                 f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
                 f" AND opinion.author <> target.author AND {NOT_RETRACTED_SQL.format('opinion')}",
                 *values,
             ):
-                rows[row_id] = OpinionRecord._make((*fields, bool(is_feedback)))
+                rows[row_id] = OpinionRecord._make((*fields, bool(is_feedback), bool(is_outdated)))
         return [rows[row_id] for row_id in sorted(rows)]
 
     def count_recent_questions(self, author: str, since_day: int) -> dict[str, int]:
