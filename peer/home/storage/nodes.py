@@ -211,6 +211,17 @@ class NodeStore(Store):
             f"{build_round_robin_clause(condition)} ORDER BY row_id DESC", max_nodes
         )
 
+    def find_newest_insight(self, author: str, topic: str) -> KnowledgeNode | None:
+        """Return an author's newest unretracted insight with a topic, or None."""
+        nodes = self._select_nodes(
+            "author = ? AND kind = 'insight' AND EXISTS (SELECT 1 FROM node_topic WHERE topic = ?"
+            f" AND node_row_id = node.row_id) AND {NOT_RETRACTED_SQL.format('node')}"
+            " ORDER BY row_id DESC LIMIT 1",
+            author,
+            topic,
+        )
+        return nodes[0] if nodes else None
+
     def list_questions(self, first_day: int, max_nodes: int, except_to: str) -> list[KnowledgeNode]:
         """Return recent questions, selected from all authors in round-robin order, newest first.
 
