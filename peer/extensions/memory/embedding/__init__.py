@@ -11,6 +11,7 @@ items are embedded and stores the vectors.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import lru_cache
@@ -22,6 +23,8 @@ from peer.home.version import format_install_command
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from peer.extensions.memory.embedding.model import Embedder
 
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
@@ -29,7 +32,7 @@ MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 REVISION = "1110a243fdf4706b3f48f1d95db1a4f5529b4d41"
 FILES = ("model.safetensors", "tokenizer.json")
 INDEX_COMMAND = "peer knowledge index"
-_BLAS_THREADS_VARIABLE = "OPENBLAS_NUM_THREADS"
+_THREAD_VARIABLES = ("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS")
 _PACKAGES = ("numpy", "tokenizers", "safetensors", "huggingface_hub")
 _MAX_REASON_CHARS = 200
 
@@ -90,23 +93,23 @@ def load_model(model_dir: str) -> Embedder:
     """Load the embedding model from a directory, once per process."""
     from peer.extensions.memory.embedding.model import Embedder
 
-    _import_single_threaded_numpy()
+    import_single_threaded("numpy")
     return Embedder(model_dir)
 
 
-def _import_single_threaded_numpy() -> None:
-    """Import numpy with one OpenBLAS thread, unless the user has chosen a number.
+def import_single_threaded(name: str) -> ModuleType:
+    """Import numpy or faiss with one thread, unless the user has chosen a number.
 
-    Its threads busy-wait for each other. When agents occupy the cores, that multiplies the CPU
-    time of this small model. OpenBLAS reads the variable once, and child processes must not get it.
+    Their threads busy-wait for each other. When agents occupy the cores, that multiplies the CPU
+    time of small jobs. The variables are read once, and child processes must not get them.
     """
-    if _BLAS_THREADS_VARIABLE in os.environ:
-        return
-    os.environ[_BLAS_THREADS_VARIABLE] = "1"
+    unset = [] if name in sys.modules else [v for v in _THREAD_VARIABLES if v not in os.environ]
+    os.environ.update(dict.fromkeys(unset, "1"))
     try:
-        import_module("numpy")
+        return import_module(name)
     finally:
-        del os.environ[_BLAS_THREADS_VARIABLE]
+        for variable in unset:
+            os.environ.pop(variable, None)
 
 
 def make_missing_error(missing: list[str]) -> SomaError:

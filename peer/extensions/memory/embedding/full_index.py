@@ -7,6 +7,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding.nearest import update_index
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.semantic import Progress, SemanticIndex
 from peer.extensions.memory.storage.vectors import VectorStore
@@ -53,6 +54,8 @@ def build_full_index(home: Home, shared: SharedIndex | None, progress: Progress)
                 uploaded += index.source.upload_missing(batch)
             progress(start + len(batch), len(row_ids), "items checked")
         index.embed_pending(sys.maxsize, progress)
+        home[VectorStore].clear_segments()  # Another version of Faiss may have written them.
+        update_index(home)
     if index.source.error is not None:
         raise index.source.error
     return IndexCounts(pending, index.source.computed, index.source.copied, uploaded)

@@ -18,6 +18,7 @@ from typing import Any
 
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.model import Embedder, compute_cosines
+from peer.extensions.memory.embedding.nearest import find_nearest
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.vector_source import VectorSource
 from peer.extensions.memory.storage.vectors import VectorStore
@@ -105,8 +106,7 @@ class SemanticIndex:
         [vector] = self._model.embed([text])
         if not is_automatic:
             self.source.copy_nearest(vector, search_filter, max_hits)
-        cosines = compute_cosines(vector, self._home[VectorStore].load_matching(search_filter))
-        cosines = dict(heapq.nlargest(max_hits, cosines.items(), key=lambda hit: hit[::-1]))
+        cosines = find_nearest(self._home, vector, search_filter, max_hits)
         cosines |= self.compare(vector, set(text_matches).difference(cosines))
         while copies := self._home[VectorStore].filter_copies(
             heapq.nlargest(
