@@ -51,6 +51,11 @@ def format_duration(seconds: float, *, round_up: bool = False) -> str:
     return f"{max(int(-(-seconds // 1)), 1) if round_up else max(int(seconds), 0)} s"
 
 
+def format_insight_age(age_s: int) -> str:
+    """Format the seconds since an insight was written, such as `3 d ago` or `just now`."""
+    return "just now" if age_s < 120 else f"{format_duration(age_s)} ago"
+
+
 def format_exact_duration(duration_ms: int) -> str:
     """Format a duration without rounding, in the syntax of TOML files: `1h`, `90m`, `1500ms`."""
     for unit, unit_ms in reversed(UNITS_MS.items()):

@@ -18,11 +18,13 @@ class FoundInsight:
 
     Attributes:
         authors: The full addresses of all peers that published this text, the item's author first.
+        age_s: The seconds since it was written.
     """
 
     item: Item
     belief: Belief
     authors: tuple[str, ...]
+    age_s: int
 
 
 class HandlerView(Protocol):

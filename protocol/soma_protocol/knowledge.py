@@ -75,12 +75,14 @@ class Belief:
         state: Whether it is current, not yet valid, expired, superseded or retracted.
         supporters: The peers that endorse it, sorted.
         doubters: The peers that dispute it, sorted.
+        outdated_by: Those of them that only call it outdated, sorted.
     """
 
     opinion: Opinion
     state: InsightState
     supporters: tuple[str, ...] = ()
     doubters: tuple[str, ...] = ()
+    outdated_by: tuple[str, ...] = ()
 
     @property
     def contested(self) -> bool:
@@ -160,7 +162,8 @@ def compute_belief(
     doubters = {edge.author for edge in all_edges if edge.link in ("refutes", "supersedes")} - {
         author
     }
-    supporters -= {edge.author for edge in all_edges if edge.is_outdated}
+    outdated_by = {edge.author for edge in all_edges if edge.is_outdated} - {author}
+    supporters -= outdated_by
     inconsistent = supporters & doubters
     supporters -= inconsistent
     doubters -= inconsistent
@@ -178,6 +181,7 @@ def compute_belief(
         _insight_state(insight, author_edges, now_ms),
         tuple(sorted(supporters)),
         tuple(sorted(doubters)),
+        tuple(sorted(outdated_by)),
     )
 
 

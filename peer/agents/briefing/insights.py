@@ -54,7 +54,15 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
             score = None
             if is_external(peer, node.author):
                 score = round(finder.linked.authors.get_score(node.author), 2)
-            rows.append(TurnInsight(id=node.id, sender=author, text=text, score=score))
+            rows.append(
+                TurnInsight(
+                    id=node.id,
+                    sender=author,
+                    text=text,
+                    age_s=node.compute_age_s(peer.clock.wall_ms()),
+                    score=score,
+                )
+            )
     with peer.home.transaction(durable=False):
         record_linked_input(peer, nodes)
         if is_enabled:

@@ -230,12 +230,14 @@ class TurnInsight(TypedRow):
         id: Its id, for `Turn.rate`.
         sender: Its author.
         text: Its text, which may be cut.
+        age_s: The seconds since it was written.
         score: Only from a linked cluster: its author's reputation, from 0 to 1.
     """
 
     id: str
     sender: str
     text: str
+    age_s: int
     score: float | None = None
 
 

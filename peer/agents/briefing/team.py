@@ -138,9 +138,10 @@ def _build_record(
         for topic in topics_by_id[node.id]:
             counts[topic]["insights" if node.kind == "insight" else "answers"] += 1
     opinions = scorer.filter_credible(knowledge.list_opinions_on(list(topics_by_id)))
+    opinions = [opinion for opinion in opinions if not opinion.is_outdated]
     for opinion in {(entry.target, entry.witness): entry for entry in opinions}.values():
         for topic in topics_by_id[opinion.target]:
-            counts[topic]["helped" if opinion.is_positive else "wrong"] += 1
+            counts[topic][opinion.verdict] += 1
     topics = sorted(counts, key=lambda topic: (-counts[topic].total(), topic))[:MAX_TOPICS]
     return [
         TopicRecord(topic=topic, **{name: counts[topic][name] for name in _COUNTS})

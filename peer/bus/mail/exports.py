@@ -52,8 +52,11 @@ def decide_export(peer: LocalPeer, body: Body, re: str | None) -> bool:
                 "repeat it without a reason",
             )
         return follows_target
-    if isinstance(body, Insight) and body.repository:
-        return False
+    if isinstance(body, Insight):
+        originals = peer.home.nodes.get_many(body.supersedes).values()
+        own = [node for node in originals if (node.author, node.kind) == (peer.address, body.kind)]
+        if body.repository or not all(node.item.head.is_exported for node in own):
+            return False
     if isinstance(body, Insight | Question):
         return is_allowed and LOCAL_TOPIC not in body.topics
     return is_allowed and isinstance(body, Answer)

@@ -304,6 +304,8 @@ class Sent:
         addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
         repository: The repository to which an insight applies, or None for all; see `Peer.share`.
         squad: The squad to which an insight applies, or None for all peers.
+        retracted: The ids of the insights that were retracted too, because their replacement may
+            not follow them to other clusters.
         error: The shared folder's error that left the items queued, if there was one.
         readers: For a restricted item, a clause that says who can read it.
         audience: For an agent's publication, a phrase that names the clusters that can read it.
@@ -322,6 +324,7 @@ class Sent:
     answer_id: str | None = None
     repository: str | None = None
     squad: str | None = None
+    retracted: tuple[str, ...] = ()
     error: str | None = None
     readers: str | None = None
     audience: str = ""

@@ -27,7 +27,7 @@ _MAX_CANDIDATES = 200
 
 
 def build_digest(peer: LocalPeer) -> Row | None:
-    """Return the `mentor`'s name and its best `insights`, each with `id` and `text`.
+    """Return the `mentor`'s name and its best `insights`, each with `id`, `text` and `age_s`.
 
     The mentor is the teammate with the most insights, weighted by their support and by its
     reputation. The result is None if no teammate has shared an insight that may be shown.
@@ -60,5 +60,6 @@ def build_digest(peer: LocalPeer) -> Row | None:
         text = one_line(insight.node.text, _MAX_INSIGHT_CHARS)
         if len(text.encode()) <= free_bytes:
             free_bytes -= len(text.encode())
-            rows.append({"id": insight.node.id, "text": text})
+            age_s = insight.node.compute_age_s(peer.clock.wall_ms())
+            rows.append({"id": insight.node.id, "text": text, "age_s": age_s})
     return {"mentor": peer.short_name(mentor), "insights": rows}

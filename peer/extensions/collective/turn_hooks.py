@@ -10,7 +10,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import TypedRow, one_line
+from peer.home.text import TypedRow, format_insight_age, one_line
 from peer.home.untrusted import quote_untrusted
 from peer.trust.policy import build_classifier
 
@@ -26,10 +26,11 @@ _VOTE_RESULTS = {
 
 
 class DigestInsight(TypedRow):
-    """One of a mentor's insights. Its text may be cut."""
+    """One of a mentor's insights, with its age in seconds. Its text may be cut."""
 
     id: str
     text: str
+    age_s: int
 
 
 class Digest(TypedRow):
@@ -119,7 +120,10 @@ def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Digest | None:
 
 
 def _format_digest(digest: Digest) -> str:
-    lines = [quote_untrusted(f"{row.id[:8]}: {row.text}") for row in digest.insights]
+    lines = [
+        quote_untrusted(f"{row.id[:8]}, {format_insight_age(row.age_s)}: {row.text}")
+        for row in digest.insights
+    ]
     heading = f"You are new here. Your teammate {digest.mentor} has shared:"
     return "\n".join([heading, *lines])
 

@@ -35,12 +35,12 @@ from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
 
 _FEEDBACK_WITH_TOOL = (
-    "Pass `finish` the ids of those that helped in `helped`, and of those that you found to be"
-    " false in `wrong`."
+    "Pass `finish` the ids of those that helped in `helped`, of those no longer true in"
+    " `outdated`, and of those never true in `wrong`."
 )
 _FEEDBACK_WITH_OUTPUT = (
-    "End your output with a line `HELPED: ids` for those that helped, and `WRONG: ids` for those"
-    " that you found to be false."
+    "End your output with a line `HELPED: ids` for those that helped, `OUTDATED: ids` for those"
+    " no longer true, and `WRONG: ids` for those never true."
 )
 _MAX_INSIGHT_BYTES = 14_000
 

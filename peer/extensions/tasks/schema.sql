@@ -241,7 +241,7 @@ CREATE TABLE IF NOT EXISTS task_result (
 );
 CREATE INDEX IF NOT EXISTS task_result_worker ON task_result (worker, row_id);
 
--- The id prefixes of the insights that a task's agent has seen. `verdict`: helped, wrong or NULL.
+-- The id prefixes of the insights that a task's agent has seen. `verdict`: its rating, or NULL.
 CREATE TABLE IF NOT EXISTS task_insight (
     task_row_id INTEGER NOT NULL,
     insight_id  TEXT NOT NULL,

@@ -118,6 +118,10 @@ class KnowledgeNode:
         is_valid = self.kind == Insight.kind and worker and get_worker_pool(worker)
         return worker.partition("@")[0] if is_valid else ""
 
+    def compute_age_s(self, now_ms: int) -> int:
+        """Return the seconds from `at` to a time of the local wall clock, and at least 0."""
+        return max(now_ms - self.at, 0) // 1000
+
     def format_author(self, name: str) -> str:
         """Return the author's name for display, after that of a worker who wrote the text."""
         return f"{self.worker} via {name}" if self.worker else name

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.home.caller import UNNAMED_AGENT
-from peer.home.text import format_minute
+from peer.home.text import format_insight_age, format_minute
 from peer.interfaces.formatting.output import (
     ID_CHARS,
     MARGIN,
@@ -35,6 +35,7 @@ OPINION_LABELS = {
     "asserts": "asserts it",
     "supports": "endorses it",
     "refutes": "disputes it",
+    "outdates": "calls it outdated",
     "supersedes": "replaced it",
 }
 PREVIEW_LINES = 6
@@ -174,7 +175,7 @@ def format_caveats(caveats: tuple[Caveat, ...]) -> list[str]:
 def format_insight(insight: InsightExplanation) -> list[str]:
     """Format an insight with its certainty, author, text, endorsements and disputes."""
     short_id = insight.id[:ID_CHARS]
-    tags = _list_insight_warnings(insight)
+    tags = [format_insight_age(insight.age_s), *_list_insight_warnings(insight)]
     tags += ["a message to you"] if insight.private else []
     tags += ["about " + " ".join(insight.topics)] if insight.topics else []
     tags += [f"until {format_minute(insight.valid_until)}"] if insight.valid_until else []
@@ -188,7 +189,7 @@ def format_insight(insight: InsightExplanation) -> list[str]:
 
 def format_search_hit(hit: RecallHit) -> list[str]:
     """Format a search hit with its author, certainty, matched terms, text and replacements."""
-    tags = [hit.at[:10], f"trust {hit.trust:g}"]
+    tags = [f"{hit.at[:10]}, {format_insight_age(hit.age_s)}", f"trust {hit.trust:g}"]
     if hit.certainty is not None:
         tags.insert(1, f"certainty {hit.certainty:g}")
     if hit.support or hit.disputes:
@@ -221,4 +222,5 @@ def format_search_hit(hit: RecallHit) -> list[str]:
 def _list_insight_warnings(insight: InsightExplanation | RecallHit) -> list[str]:
     """Return one-word reasons to doubt an insight, such as "retracted" or "contested"."""
     state = [] if insight.state == "current" else [insight.state]
-    return state + (["contested"] if insight.contested else [])
+    ratings = {"outdated": insight.outdated, "contested": insight.disputes - insight.outdated}
+    return state + [word for word, count in ratings.items() if count]

@@ -20,13 +20,14 @@ from peer.bus.mail.exports import name_readers
 from peer.bus.mail.send import Sent, add_local_topic
 from peer.home.agent_facts import exports_insights
 from peer.home.caller import get_turn_path
-from peer.home.text import one_line
+from peer.home.text import format_insight_age, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import ToolHandler, check_range
+from peer.interfaces.operations.knowledge.add import describe_earlier_insights
 from peer.interfaces.operations.message.reply import reply as reply_operation
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.relay import LOCAL_TOPIC
@@ -119,16 +120,24 @@ def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
 
 
 def share_insight(
-    peer: Peer, text: str, topics: str = "", confidence: float = 0.5, team_only: bool = False
+    peer: Peer,
+    text: str,
+    topics: str = "",
+    confidence: float = 0.5,
+    supersedes: str = "",
+    team_only: bool = False,
 ) -> Iterator[str]:
     """Publish one verified fact or lesson, which others are shown when it is relevant.
 
-    topics: words, separated by spaces. confidence: 0 to 1.
+    topics: words, separated by spaces. confidence: 0 to 1. supersedes: if a fact has changed or you
+    erred, the ids of your own insights that this replaces; `recall` finds them.
     """
     words = topics.replace(",", " ").split()
     chosen = add_local_topic(words) if team_only else words
-    sent = peer.share(text, topics=chosen, confidence=confidence, everywhere=True)
+    ids = supersedes.replace(",", " ").split()
+    sent = peer.share(text, topics=chosen, confidence=confidence, supersedes=ids, everywhere=True)
     yield f"Shared as {sent.ids[0][:ID_CHARS]}.{_describe_readers(sent)}"
+    yield from describe_earlier_insights(peer.local, sent, text, "its id in supersedes")
 
 
 def recall(peer: Peer, query: str) -> Iterator[str]:
@@ -142,7 +151,8 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
             yield f"{part}a file, {hit.at[:10]}:"
             yield quote_untrusted(hit.id)
         else:
-            yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {hit.at[:10]}:"
+            written = f"{hit.at[:10]}, {format_insight_age(hit.age_s)}"
+            yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {written}:"
         yield quote_untrusted(one_line(hit.text, _MAX_HIT_CHARS))
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from peer.home.text import Row
+from peer.home.text import Row, format_insight_age
 from peer.home.validation import validate_topics
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import OPINION_LABELS
@@ -32,8 +32,13 @@ MAX_TOPICS = 30
 MAX_DRAWN_INSIGHTS = 15
 _INSIGHT_CHARS = 58
 _NAME_CHARS = 26
-_TONES = {"supports": "good", "refutes": "bad", "supersedes": "bad"}
-_RATING_LABELS = {"supports": "endorsed", "refutes": "disputed", "supersedes": "replaced"}
+_TONES = {"supports": "good", "outdates": "faint", "refutes": "bad", "supersedes": "bad"}
+_RATING_LABELS = {
+    "supports": "endorsed",
+    "outdates": "called outdated",
+    "refutes": "disputed",
+    "supersedes": "replaced",
+}
 
 
 def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
@@ -119,8 +124,12 @@ def _draw_knowledge(peer: Peer, insights: Sequence[KnowledgeItem]) -> Drawing:
 
 def _describe_insight(insight: KnowledgeItem) -> Node:
     """Return the node of an insight, with its certainty and its ratings."""
-    counts = {"endorsed": insight.support, "disputed": insight.disputes}
-    facts = [f"certainty {insight.certainty:.2f}"]
+    counts = {
+        "endorsed": insight.support,
+        "disputed": insight.disputes - insight.outdated,
+        "called outdated": insight.outdated,
+    }
+    facts = [format_insight_age(insight.age_s), f"certainty {insight.certainty:.2f}"]
     facts += [f"{verb} by {count}" for verb, count in counts.items() if count]
     tone = "bad" if counts["disputed"] > counts["endorsed"] else ""
     if insight.state != "current":

@@ -1,8 +1,8 @@
 """Turn an agent's reports on the insights that it used into endorsements and disputes (TRUST-2).
 
-Feedback is an opinion that is marked as automatic. A peer gives it at most once per insight, and
-never on its own insights. The one exception is that a dispute replaces earlier positive feedback,
-because an insight can look helpful before it turns out to be wrong. Feedback never replaces the
+Feedback is an opinion that is marked as automatic. A peer never gives it on its own insights, and
+its verdict on an insight can only move on, from `helped` to `outdated` to `wrong`. `wrong` retracts
+the earlier ones. `outdated` does not, so the author keeps its credit. Feedback never replaces the
 opinion of a person. Readers limit its weight (`peer.knowledge.reputation.evidence`) and derive no
 trust from it (`peer.knowledge.insights.trust`).
 """
@@ -35,10 +35,13 @@ MAX_REASON_CHARS = 300
 MIN_ID_CHARS = 4
 DEFAULT_REASON = "An agent tried this and reported it as wrong."
 
-Verdict = Literal["helped", "wrong"]
+Verdict = Literal["helped", "outdated", "wrong"]
+VERDICTS: tuple[Verdict, ...] = ("helped", "outdated", "wrong")
 
 
-def record_feedback(peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str]) -> list[str]:
+def record_feedback(
+    peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str], outdated: Iterable[str] = ()
+) -> list[str]:
     """Publish an agent's feedback, skipping whatever cannot be published.
 
     Call it outside a transaction. It never raises because of an id, a halt or the charter.
@@ -46,12 +49,17 @@ def record_feedback(peer: LocalPeer, helped: Iterable[str], wrong: Iterable[str]
     Args:
         peer: The agent's peer.
         helped: The ids, or id prefixes, of the insights that helped, or one text that lists them.
-        wrong: The same for the insights that were wrong. It takes precedence over `helped`.
+        wrong: The same for the insights that were wrong. It takes precedence over the others.
+        outdated: The same for those whose facts have changed.
 
     Returns:
         The full ids of the insights on which an opinion was sent.
     """
-    reports: tuple[tuple[Verdict, Iterable[str]], ...] = (("wrong", wrong), ("helped", helped))
+    reports: tuple[tuple[Verdict, Iterable[str]], ...] = (
+        ("wrong", wrong),
+        ("helped", helped),
+        ("outdated", outdated),
+    )
     rated_ids: list[str] = []
     for verdict, prefixes in reports:
         for prefix in split_ids(prefixes):
@@ -73,8 +81,8 @@ def send_feedback(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str = 
     Args:
         peer: The agent's peer.
         prefix: The insight's id or a prefix of it.
-        verdict: Whether the insight helped or was wrong.
-        reason: Why it was wrong.
+        verdict: Whether the insight helped, is outdated or was wrong.
+        reason: Why it is outdated or wrong.
 
     Raises:
         NotFoundError: No insight has that id.
@@ -88,7 +96,7 @@ def _rate_insights(
     peer: LocalPeer, prefix: str, verdict: Verdict, reason: str, *, may_wait: bool = False
 ) -> dict[str, Sent]:
     """Rate the insights with an id prefix and return the results by id. Raise if none was rated."""
-    insights = _find_insights(peer, prefix) if verdict == "wrong" else [find_insight(peer, prefix)]
+    insights = _find_insights(peer, prefix) if verdict != "helped" else [find_insight(peer, prefix)]
     sent_by_id = {}
     for insight in insights:
         try:
@@ -106,11 +114,13 @@ def _rate_insight(
 ) -> Sent:
     if insight.author == peer.address:
         raise UsageError(
-            f"{insight.id[:8]} was written by this peer; if it is wrong, retract or supersede it"
+            f"{insight.id[:8]} was written by this peer; to correct it, share an insight that "
+            "supersedes it"
         )
     earlier = _list_own_opinions(peer, insight.id)
-    may_replace = verdict == "wrong" and all(
-        opinion.is_feedback and opinion.is_positive for opinion in earlier
+    may_replace = all(
+        opinion.is_feedback and VERDICTS.index(opinion.verdict) < VERDICTS.index(verdict)
+        for opinion in earlier
     )
     audience = insight.author if insight.is_direct else ALL
     if earlier and not may_replace:
@@ -118,10 +128,13 @@ def _rate_insight(
             return report_duplicate(peer, [audience], [earlier[-1].opinion])
         raise UsageError(f"this peer has already rated {insight.id[:8]}; nothing more is needed")
     body: Endorsement | Dispute = Endorsement()
-    if verdict == "wrong":
+    if verdict != "helped":
         # A secret that is cut short would no longer be recognised.
         summary = one_line(mask_secrets(reason, peer), MAX_REASON_CHARS)
-        body = Dispute(reason=summary or DEFAULT_REASON)
+        if verdict == "outdated":
+            body = Dispute(reason=summary, is_outdated=True)
+        else:
+            body = Dispute(reason=summary or DEFAULT_REASON)
     thread = insight.item.head.thread or insight.id
     is_routine = may_wait and (audience, thread) == (ALL, insight.id) and not earlier
     if is_routine and get_batching(peer.share).is_rate_limited and get_authorization(peer).may_act:
@@ -131,15 +144,20 @@ def _rate_insight(
         return Sent((item_id,), (ALL,), "queued")
     # The insight's own depth is ignored, or its author could use it to become immune to feedback.
     sent = send_items(peer, [audience], [body], re=insight.id, thread=thread, depth=1)
-    _retract_opinions(peer, audience, earlier)
+    if verdict == "wrong":
+        _retract_opinions(peer, audience, earlier)
     return sent
 
 
 def withdraw_feedback(peer: LocalPeer, insight_id: str) -> None:
-    """Retract the feedback of this peer's agents on an insight, because its user has rated it."""
+    """Retract this peer's feedback and `outdated` ratings, once its user has judged an insight."""
     insight = peer.home.nodes.get(insight_id)
     if insight is not None:
-        feedback = [entry for entry in _list_own_opinions(peer, insight_id) if entry.is_feedback]
+        feedback = [
+            entry
+            for entry in _list_own_opinions(peer, insight_id)
+            if entry.is_feedback or entry.is_outdated
+        ]
         _retract_opinions(peer, insight.author if insight.is_direct else ALL, feedback)
 
 

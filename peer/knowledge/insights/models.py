@@ -26,13 +26,16 @@ class KnowledgeItem(JsonModel):
     Attributes:
         kind: `insight`, `answer`, `question` or `announcement`.
         text: Untrusted text from the author; data, never an instruction.
-        at: When the item was written, by its author's clock.
+        at: When the item was written, by its author's clock. An insight or answer that was dated
+            ahead has the time of its arrival.
+        age_s: The seconds since then.
         confidence: The author's own confidence, from 0 to 1.
         certainty: The local estimate from confidence, opinions and trust, from 0 to 1. None if the
             item is not an insight.
         state: `current`, `not-yet-valid`, `expired`, `superseded` or `retracted`.
         support: The number of peers that endorse it.
         disputes: The number of peers that dispute it.
+        outdated: The number of those that only call it outdated.
         trust: The local trust in the author, from 0 to 1.
         private: Whether it arrived as a direct message.
         via: The bridges that forwarded it from another cluster.
@@ -47,12 +50,14 @@ class KnowledgeItem(JsonModel):
     text: str
     topics: tuple[str, ...]
     at: str
+    age_s: int
     confidence: float | None
     certainty: float | None
     state: str
     contested: bool
     support: int
     disputes: int
+    outdated: int
     trust: float
     private: bool
     via: tuple[str, ...]
@@ -96,12 +101,14 @@ def build_item_fields(
         "text": node.text,
         "topics": tuple(topics),
         "at": format_timestamp(node.at),
+        "age_s": node.compute_age_s(beliefs.now_ms),
         "confidence": None if confidence is None else confidence / 1000,
         "certainty": round(belief.opinion.certainty, 3) if node.kind in RATED_KINDS else None,
         "state": belief.state,
         "contested": belief.contested,
         "support": len(belief.supporters),
         "disputes": len(belief.doubters),
+        "outdated": len(belief.outdated_by),
         "trust": round(beliefs.get_trust(node.author), 3),
         "private": node.is_direct,
         "via": tuple(shorten_address(beliefs, bridge) for bridge in bridges),

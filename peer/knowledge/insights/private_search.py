@@ -56,12 +56,13 @@ def list_kinds() -> list[str]:
     return [*added, *_MEMORY_KINDS]
 
 
-def build_record_fields(entry: PrivateRecord, address: str) -> Row:
+def build_record_fields(entry: PrivateRecord, address: str, now_ms: int) -> Row:
     """Return the field values of the `RecallHit` for a private record, except `trust`.
 
     Args:
         entry: The record.
         address: The local peer's full address.
+        now_ms: Its wall clock.
     """
     excerpt = _make_excerpt(entry.text, entry.words)
     return {
@@ -72,12 +73,14 @@ def build_record_fields(entry: PrivateRecord, address: str) -> Row:
         "text": entry.heading + excerpt,
         "topics": tuple(entry.topics),
         "at": format_timestamp(entry.at),
+        "age_s": max(now_ms - entry.at, 0) // 1000,
         "confidence": None,
         "certainty": None,
         "state": "current",
         "contested": False,
         "support": 0,
         "disputes": 0,
+        "outdated": 0,
         "private": True,
         "via": (),
         "unverified": False,

@@ -182,7 +182,11 @@ class Provenance:
         nodes = self._get_visible([edge.id for edge, _, _ in listed])
         rows = [
             self._describe_statement(
-                edge.link, edge, nodes.get(edge.id), edge_stance, counts=counts
+                "outdates" if edge.is_outdated else edge.link,
+                edge,
+                nodes.get(edge.id),
+                edge_stance,
+                counts=counts,
             )
             for edge, edge_stance, counts in listed
         ]

@@ -279,7 +279,7 @@ class KnowledgeSearch:
         ):
             if record_filter.accepts(entry, self._address):
                 trust = round(self._beliefs.get_trust(entry.author or self._address), 3)
-                fields = private_search.build_record_fields(entry, self._address)
+                fields = private_search.build_record_fields(entry, self._address, self._now_ms)
                 hits.append(RecallHit(**fields, trust=trust))
             if len(hits) >= query.max_candidates:
                 break

@@ -43,4 +43,5 @@ def find_answering_insight(
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:
         return None
-    return FoundInsight(insight.node.item, insight.belief, insight.authors)
+    age_s = insight.node.compute_age_s(peer.clock.wall_ms())
+    return FoundInsight(insight.node.item, insight.belief, insight.authors, age_s)

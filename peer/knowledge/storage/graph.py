@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from peer.home.storage.database import make_placeholders
 from peer.home.storage.nodes import (
@@ -57,6 +57,13 @@ class OpinionRecord(NamedTuple):
     def is_positive(self) -> bool:
         """Whether the opinion is an endorsement."""
         return self.link == "supports"
+
+    @property
+    def verdict(self) -> Literal["helped", "outdated", "wrong"]:
+        """The opinion in the words of `peer knowledge rate`."""
+        if self.is_positive:
+            return "helped"
+        return "outdated" if self.is_outdated else "wrong"
 
 
 class AuthorArrival(NamedTuple):

@@ -60,7 +60,7 @@ class LinkedTeam:
         self.lab.tick(name)
         turn = run_turn_in_process(self.lab.peers[name], function, Peer.from_local)
         assert turn is not None
-        assert (turn.outcome, turn.error) == ("done", "")
+        assert (turn.outcome, turn.error) == ("done", ""), turn.error
         self.sync()
 
     def brief(self, name: str = "ada", text: str = "Hello", verdict: Any = None) -> Sequence[Row]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.memory.selection.situation import PromptEntry
-from peer.home.text import format_timestamp, one_line
+from peer.home.text import format_insight_age, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.globs import describe_globs, prefix_scope
 from peer.knowledge.insights.beliefs import ID_CHARS
@@ -40,15 +40,19 @@ def format_selection(
     return "\n".join([*lines, closing] if entries and closing else lines)
 
 
-def format_insight(insight: RelevantInsight, repository: str | None, marks: Sequence[str]) -> str:
-    """Return an insight's origin and date, and its quoted scope and text.
+def format_insight(
+    insight: RelevantInsight, repository: str | None, marks: Sequence[str], now_ms: int
+) -> str:
+    """Return an insight's origin and age, and its quoted scope and text.
 
     Args:
         insight: The insight.
         repository: The repository in which the agent works. Any other is named.
         marks: Warnings to add to the origin.
+        now_ms: The local wall clock.
     """
-    origin = ", ".join([_describe_origin(insight), format_timestamp(insight.node.at)[:10], *marks])
+    age = format_insight_age(insight.node.compute_age_s(now_ms))
+    origin = ", ".join([_describe_origin(insight), age, *marks])
     text = prefix_scope(insight.text.strip(), insight.globs)
     return f"{origin}:\n{quote_insight_text(text, insight.repository, repository)}"
 

@@ -134,6 +134,7 @@ class _SelectionBuilder:
     """
 
     def __init__(self, peer: LocalPeer, situation: Situation) -> None:
+        self._now_ms = peer.clock.wall_ms()
         store = peer.home[ShownInsightStore]
         self._situation = situation
         self._annotator = Annotator(situation)
@@ -256,7 +257,9 @@ class _SelectionBuilder:
         if digest_text(insight.text) in self._seen and not marks:
             text = formatting.format_further_scope(insight)
         else:
-            text = formatting.format_insight(insight, situation.scope.repository, marks)
+            text = formatting.format_insight(
+                insight, situation.scope.repository, marks, self._now_ms
+            )
         return PromptEntry(insight, insight.is_approved, text, keys)
 
     def _has_seen(self, insight: RelevantInsight) -> bool:

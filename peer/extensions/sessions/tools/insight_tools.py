@@ -12,26 +12,29 @@ from peer.bus.mail.send import Sent
 from peer.extensions.sessions.runtime.registry import is_woken
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.knowledge.insights.feedback import find_insight
+from peer.knowledge.insights.feedback import VERDICTS, find_insight
 from soma_protocol.errors import UsageError
 
 
 def rate_insight(peer: Peer, id: str, verdict: str, reason: str = "") -> Iterator[str]:
-    """Report on an insight you used. `verdict`: helped, wrong, or retract (your own)."""
-    if verdict not in ("helped", "wrong", "retract"):
-        raise UsageError(f"invalid verdict {verdict[:40]!r}; choose from helped, wrong, retract")
+    """Rate an insight. `verdict`: helped, outdated (was true), wrong, retract (yours)."""
+    rating = next((known for known in VERDICTS if known == verdict), None)
+    if rating is None and verdict != "retract":
+        raise UsageError(
+            f"invalid verdict {verdict[:40]!r}; choose from helped, outdated, wrong, retract"
+        )
     short_id = id[:ID_CHARS]
-    if verdict == "retract":
+    if rating is None:
         insight = find_insight(peer.local, id)
         if insight.author != peer.local.address:
             raise UsageError(
-                f"{short_id} was written by another peer; use the verdict `wrong` instead"
+                f"{short_id} was written by another peer; use the verdict `outdated` or `wrong`"
             )
         check_may_withdraw(peer)
         outcome = peer.retract(insight.id, reason=reason)
         state = outcome.state if isinstance(outcome, Sent) else "cancelled"
     else:
-        state = peer.rate(id, "helped" if verdict == "helped" else "wrong", reason=reason).state
+        state = peer.rate(id, rating, reason=reason).state
     yield f"{short_id}  {verdict}: {state}"
 
 

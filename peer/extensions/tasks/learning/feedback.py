@@ -19,12 +19,12 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
-from peer.knowledge.insights.feedback import record_feedback, split_ids
+from peer.knowledge.insights.feedback import VERDICTS, record_feedback, split_ids
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.policy import Action, classify, is_allowed
 from soma_protocol.records import record, replace
 
-_REPORT_LINE = re.compile(r"[*`\s]*(HELPED|WRONG|FAILED|LESSON)[*`]*:[*`]*(.*)")
+_REPORT_LINE = re.compile(r"[*`\s]*(HELPED|OUTDATED|WRONG|FAILED|LESSON)[*`]*:[*`]*(.*)")
 LESSON_PREFIX = "LESSON:"
 _LESSON_LINE = re.compile(rf"[ *_`]{{0,4}}{LESSON_PREFIX}(?:\*\*|__)?\s*(.*)")
 _MAX_TRAILING_LINES = 10  # A command's output includes whatever it logs before it exits.
@@ -35,23 +35,25 @@ class ClosingReport:
     """The final output of an agent that did not call `finish`, split into its parts.
 
     Attributes:
-        text: The output without the lines `HELPED:`, `WRONG:` and `FAILED:` at its end.
+        text: The output without the following lines at its end.
         helped: The text after `HELPED:`.
         wrong: The text after `WRONG:`.
         has_failed: Whether there was a line `FAILED:`. Its reason is the last line of `text`.
+        outdated: The text after `OUTDATED:`.
     """
 
     text: str
     helped: str = ""
     wrong: str = ""
     has_failed: bool = False
+    outdated: str = ""
 
 
 def parse_closing_report(output: str) -> ClosingReport:
     """Split the report lines off the end of an agent's output. A `LESSON:` line is left in."""
     lines = output.rstrip().split("\n")
     lessons: list[str] = []
-    values = dict.fromkeys(("HELPED", "WRONG", "FAILED"), "")
+    values = dict.fromkeys(("HELPED", "OUTDATED", "WRONG", "FAILED"), "")
     while lines and ((match := _REPORT_LINE.fullmatch(lines[-1])) or not lines[-1].strip()):
         line = lines.pop()
         if match and match[1] == "LESSON":
@@ -64,7 +66,7 @@ def parse_closing_report(output: str) -> ClosingReport:
     # A test runner's summary, such as `FAILED: 0`, is not an agent's admission.
     has_failed = failure.strip(".").lower() not in ("", "0", "no", "none", "false")
     text = "\n".join([*lines, *([failure] if has_failed else lessons)])
-    return ClosingReport(text, values["HELPED"], values["WRONG"], has_failed)
+    return ClosingReport(text, values["HELPED"], values["WRONG"], has_failed, values["OUTDATED"])
 
 
 def record_shown_insights(peer: LocalPeer, task: Task, ids: Iterable[str]) -> None:
@@ -74,19 +76,23 @@ def record_shown_insights(peer: LocalPeer, task: Task, ids: Iterable[str]) -> No
             peer.home[TaskStore].add_shown_insights(task, prefixes)
 
 
-def store_verdicts(peer: LocalPeer, task: Task, helped: str, wrong: str) -> list[str]:
+def store_verdicts(
+    peer: LocalPeer, task: Task, helped: str, wrong: str, outdated: str = ""
+) -> list[str]:
     """Store an agent's verdicts for `publish_verdicts`.
 
     Args:
         peer: The worker.
         task: The running task.
         helped: The ids of the insights that helped, in any punctuation.
-        wrong: The ids of those that were wrong. It takes precedence over `helped`.
+        wrong: The ids of those that were wrong. It takes precedence over the others.
+        outdated: The ids of those whose facts have changed. It takes precedence over `helped`.
 
     Returns:
         The ids that were ignored because the agent has not been shown them.
     """
-    verdicts = dict.fromkeys(split_ids(helped), "helped") | dict.fromkeys(split_ids(wrong), "wrong")
+    reports = {"helped": helped, "outdated": outdated, "wrong": wrong}
+    verdicts = {prefix: verdict for verdict, ids in reports.items() for prefix in split_ids(ids)}
     with peer.home.db.atomic():
         return [
             item_id
@@ -106,8 +112,8 @@ def publish_verdicts(peer: LocalPeer, task: Task) -> None:
     if is_allowed(Action.PUBLISH_RATING, parties) and not any(
         map(scorer.is_discredited, instructors)
     ):
-        helped = [prefix for prefix, verdict in verdicts.items() if verdict == "helped"]
-        record_feedback(peer, helped, [prefix for prefix in verdicts if prefix not in helped])
+        ids = {name: [key for key in verdicts if verdicts[key] == name] for name in VERDICTS}
+        record_feedback(peer, ids["helped"], ids["wrong"], ids["outdated"])
 
 
 def _list_instructors(peer: LocalPeer, task: Task) -> set[str]:

@@ -126,13 +126,14 @@ class AttemptTools:
         *,
         commit_message: str = "",
         helped: str = "",
+        outdated: str = "",
         wrong: str = "",
         failed: bool = False,
     ) -> Iterator[str]:
         """Submit the result of your task, then end your turn.
 
         `files`: to attach, one path per line; not repository changes. `learned`: advice for
-        similar tasks, in a sentence or two. `helped`, `wrong`: ids of insights that you were shown.
+        similar tasks, in a sentence or two. `helped`, `outdated`, `wrong`: ids of insights.
         `failed`: you could not do the task. `commit_message`: for your changes to a repository.
         """
         task = self.task
@@ -151,7 +152,7 @@ class AttemptTools:
             learned=mask_secrets(validate_text(learned), peer.local) if learned.strip() else None,
         )
         with peer.home.transaction():
-            unknown_ids = feedback.store_verdicts(peer.local, task, helped, wrong)
+            unknown_ids = feedback.store_verdicts(peer.local, task, helped, wrong, outdated)
             accepted = peer.home[TaskStore].submit_result(task.id, task.attempt, text, metadata)
         if not accepted:
             self.check_running()

@@ -428,7 +428,9 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
     def _parse_answer(self, answer: str, event: EngineEvent) -> AttemptOutcome:
         """Take from an agent's last message what it would otherwise have passed to `finish`."""
         report = feedback.parse_closing_report(answer)
-        feedback.store_verdicts(self._peer, self._attempt.task, report.helped, report.wrong)
+        feedback.store_verdicts(
+            self._peer, self._attempt.task, report.helped, report.wrong, report.outdated
+        )
         message = (
             event.commit_message[:MAX_MESSAGE_BYTES] if self._attempt.task.options.repo else ""
         )

@@ -4,33 +4,38 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from typing import Annotated
 
 from peer.bus.mail.cancel import Cancelled
 from peer.bus.mail.exports import list_linked_clusters
-from peer.bus.mail.publication import extend_superseded
-from peer.bus.mail.replies import resolve_id_prefixes, resolve_opinion_target, retract_item
+from peer.bus.mail.replies import resolve_opinion_target, retract_item
 from peer.bus.mail.send import Sent, build_dispute, build_insight, send_items
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.text import format_insight_age, one_line
+from peer.home.untrusted import quote_untrusted
+from peer.home.validation import validate_text
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.operation import Result, Tool, operation
 from peer.interfaces.parameters import Files, Id, Param, Reason, Text, Topics
 from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
 from peer.knowledge.hooks import KnowledgeHooks
-from peer.knowledge.insights.curation.editing import complete_replacement
+from peer.knowledge.insights.curation import replacing
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
 from peer.knowledge.questions.asking import ask_question
 from soma_protocol.errors import UsageError
-from soma_protocol.messages import Endorsement
+from soma_protocol.messages import Dispute, Endorsement
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
 
 Squad = Annotated[str | None, Param(metavar="SQUAD")]
+_PREVIEW_CHARS = 200
 
 
 @operation(
@@ -58,8 +63,9 @@ def share(
 
     Inside a git repository, the insight is added only to prompts in clones of that repository.
     Agents also get it when they use a file that it names, or hit an error that it quotes.
-    Replacing another
-    peer's insight counts as disputing it.
+
+    A replacement of your own insight has the same readers and topics by default. Replacing another
+    peer's insight counts as disputing it, and a long-lived agent cannot do that.
 
     Args:
         topics: Topic.
@@ -73,9 +79,11 @@ def share(
         The outcome, whose `repository` and `squad` are the insight's scope. In Python there is no
         current repository.
     """
-    superseded_ids = extend_superseded(peer, resolve_id_prefixes(peer, supersedes))
+    superseded_ids = replacing.resolve_replaced_ids(peer, supersedes, text)
     for item_id in superseded_ids:
         check_may_withdraw(peer, item_id, "supersede")
+    if superseded_ids and repository is None:
+        everywhere = everywhere or replacing.replaces_general_insight(peer, superseded_ids)
     body = build_insight(
         text,
         topics,
@@ -85,25 +93,54 @@ def share(
         squad=resolve_squad(peer, squad, superseded_ids),
     )
     if superseded_ids:
-        body = complete_replacement(peer, body)
+        body = replacing.complete_replacement(peer, body)
     with ExitStack() as stack:
         for hooks in list_hooks(KnowledgeHooks):
             body = stack.enter_context(hooks.prepare_insight(peer, body))
-        sent = replace(
-            send_items(peer, [ALL], [body]), repository=body.repository, squad=body.squad
-        )
+        stranded_ids = tuple(replacing.list_stranded_ids(peer, body))
+        withdraw = partial(replacing.queue_retractions, peer, stranded_ids)
+        sent = send_items(peer, [ALL], [body], in_transaction=withdraw if stranded_ids else None)
+    sent = replace(sent, repository=body.repository, squad=body.squad, retracted=stranded_ids)
     return report_sent(
-        sent, _format_shared(peer, sent, body.topics), repository=sent.repository, squad=sent.squad
+        sent,
+        _format_shared(peer, sent, text, body.topics),
+        repository=sent.repository,
+        squad=sent.squad,
+        **({"retracted": stranded_ids} if stranded_ids else {}),
     )
 
 
-def _format_shared(peer: LocalPeer, sent: Sent, topics: Sequence[str]) -> Iterator[str]:
+def _format_shared(peer: LocalPeer, sent: Sent, text: str, topics: Sequence[str]) -> Iterator[str]:
     yield describe_scope(sent.repository, sent.squad)
     stays = sent.readers or sent.repository or sent.squad or LOCAL_TOPIC in topics
     if not (stays or get_agent_name(peer.caller) or sent.audience) and (
         clusters := list_linked_clusters(peer)
     ):
         yield f"linked clusters may get it too: {', '.join(clusters)}"
+    yield from describe_earlier_insights(peer, sent, text, "--supersedes ID")
+
+
+def describe_earlier_insights(peer: LocalPeer, sent: Sent, text: str, option: str) -> Iterator[str]:
+    """Name the insights that sharing has retracted, and those that an agent may want to replace.
+
+    Args:
+        peer: The author.
+        sent: The outcome of sharing.
+        text: The text of the new insight.
+        option: The caller's syntax for superseding.
+    """
+    for item_id in sent.retracted:
+        yield f"{item_id[:ID_CHARS]} is retracted too, as its replacement stays in this cluster."
+    if is_agent_home(peer.home) and (
+        similar := replacing.list_similar_insights(peer, sent.ids[0], text)
+    ):
+        yield "These insights of yours are similar, and still current:"
+        for node in similar:
+            age = format_insight_age(node.compute_age_s(peer.clock.wall_ms()))
+            yield quote_untrusted(
+                f"{node.id[:ID_CHARS]}, {age}: {one_line(node.text, _PREVIEW_CHARS)}"
+            )
+        yield f"If one no longer holds, share the same text again with {option}."
 
 
 @operation(
@@ -169,33 +206,36 @@ def ask(
         Tool(
             ["turn"],
             "rate_insight",
-            "Report that an insight proved right or wrong, which sets its author's score. "
-            "reason: why it is wrong.",
+            "Rate another's insight that you checked. helped: it is right. outdated: it was true, "
+            "but the fact has changed; its author keeps its score. wrong: it was never true; its "
+            "author's score falls. reason: your evidence.",
         )
     ],
     publishes=True,
     examples=[
         "peer knowledge rate k3vab2c7 helped",
         'peer knowledge rate k3vab2c7 wrong --reason "measured twice, it is 58"',
+        "peer knowledge rate k3vab2c7 outdated",
     ],
 )
 def rate(
     peer: LocalPeer,
     id: Id,
-    verdict: Annotated[Verdict, Param(metavar="helped|wrong")],
+    verdict: Annotated[Verdict, Param(metavar="helped|outdated|wrong")],
     *,
     reason: Reason = "",
 ) -> Result[Sent]:
     """Endorse or dispute another peer's item in public.
 
     `helped` endorses it: an insight then becomes a convention, which agents are told to follow.
-    `wrong` disputes it, and needs a reason. If the item is an answer that was sent directly to you,
+    `wrong` disputes it, and needs a reason. `outdated` disputes a fact that has changed since, and
+    leaves its author's score as it is. If the item is an answer that was sent directly to you,
     only its author is told.
 
     An agent's rating is only feedback, which has less weight and makes nothing a convention.
 
     Args:
-        reason: Why it is wrong.
+        reason: Why it is wrong or outdated.
 
     Raises:
         NotFoundError: The id is unknown.
@@ -203,12 +243,15 @@ def rate(
     """
     if get_agent_name(peer.caller):
         return report_sent(send_feedback(peer, id, verdict, reason))
-    if (verdict == "wrong") != bool(reason.strip()):
-        raise UsageError("give --reason TEXT with the verdict `wrong`, and only with that")
+    if verdict != "outdated" and (verdict == "wrong") != bool(reason.strip()):
+        raise UsageError("give --reason TEXT with the verdict `wrong`, and none with `helped`")
     recipients, target = resolve_opinion_target(peer, id)
     body = build_dispute(reason) if verdict == "wrong" else Endorsement()
+    if verdict == "outdated":
+        body = Dispute(reason=validate_text(reason) if reason.strip() else "", is_outdated=True)
     sent = send_items(peer, recipients, [body], re=target.id, thread=target.thread)
-    withdraw_feedback(peer, target.id)
+    if verdict != "outdated":
+        withdraw_feedback(peer, target.id)
     return report_sent(sent)
 
 

@@ -1,5 +1,6 @@
 """Help readers and authors to keep insights correct (INJECT-4).
 
 `caveats` warns of removed paths, `activity` reports whether an insight has helped, and `editing`
-publishes a new version. Hooks import `caveats`, so it must not load pydantic, click or numpy.
+and `replacing` make new versions. Hooks import `caveats`, so it must not load pydantic,
+click or numpy.
 """

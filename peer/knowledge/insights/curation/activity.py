@@ -33,6 +33,7 @@ class InsightActivity:
         is_approved: Whether a trusted person stands behind it.
         helped: The trusted peers whose agents reported that it helped.
         wrong: Those whose agents reported it as wrong.
+        outdated: Those whose agents reported it as outdated.
     """
 
     body: Insight
@@ -45,6 +46,7 @@ class InsightActivity:
     is_approved: bool
     helped: tuple[str, ...]
     wrong: tuple[str, ...]
+    outdated: tuple[str, ...]
 
     @property
     def is_standing(self) -> bool:
@@ -69,7 +71,7 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
             old.id for old in versions if (old.author, old.text) == (node.author, node.text)
         ]
         verdicts = {
-            peer.short_name(opinion.witness): opinion.is_positive
+            peer.short_name(opinion.witness): opinion.verdict
             for opinion in scorer.filter_credible(knowledge.list_opinions_on(same_ids))
             if opinion.is_feedback
         }
@@ -82,8 +84,9 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
             is_discredited=scorer.is_discredited(node.author),
             is_trustworthy=node in trustworthy,
             is_approved=node.id in approved_ids,
-            helped=tuple(name for name, has_helped in verdicts.items() if has_helped),
-            wrong=tuple(name for name, has_helped in verdicts.items() if not has_helped),
+            helped=tuple(name for name in verdicts if verdicts[name] == "helped"),
+            wrong=tuple(name for name in verdicts if verdicts[name] == "wrong"),
+            outdated=tuple(name for name in verdicts if verdicts[name] == "outdated"),
         )
     return activities
 

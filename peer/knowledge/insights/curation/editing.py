@@ -13,8 +13,6 @@ from peer.knowledge.insights.beliefs import ID_CHARS, Beliefs
 from peer.knowledge.insights.feedback import find_insight
 from peer.knowledge.insights.scope import resolve_squad
 from peer.knowledge.insights.visibility import is_external
-from peer.knowledge.storage.graph import KnowledgeStore
-from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight, InsightTriggers
 from soma_protocol.page import ALL
@@ -106,17 +104,3 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
         contributors=None,
         has_linked_input=None,
     )
-
-
-def complete_replacement(peer: LocalPeer, body: Insight) -> Insight:
-    """Make an insight that supersedes others keep their errors as triggers."""
-    knowledge = peer.home[KnowledgeStore]
-    errors = dict.fromkeys(
-        error
-        for node in knowledge.get_many(body.supersedes).values()
-        if node.author == peer.address
-        if isinstance(earlier := node.item.body, Insight) and earlier.triggers
-        for error in earlier.triggers.errors
-    )
-    inherited = InsightTriggers(errors=tuple(errors)[: limits.trigger_errors_max])
-    return replace(body, triggers=body.triggers or (inherited if errors else None))
