@@ -22,6 +22,7 @@ BENCHMARKS = (
     "git_remote",
     "recall",
     "simulated_agents",
+    "hierarchy",
     "prompt_hook",
     "wakeup",
     "handover",

@@ -85,6 +85,11 @@ class SystemEntropy:
         return os.urandom(size)
 
 
+def read_cpu_time_s() -> float:
+    """Return the CPU time that this process has used, in seconds."""
+    return time.process_time()
+
+
 def sleep_ms(duration_ms: int) -> None:
     """Block the calling thread for the given number of milliseconds."""
     time.sleep(duration_ms / 1000)

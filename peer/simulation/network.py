@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +12,7 @@ from peer.agents.turn import TurnFunction
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
-from peer.home.storage.database import Database
+from peer.home.storage.database import MAX_CACHED_STATEMENTS, Database
 from peer.home.storage.paths import Identity
 from peer.membership.join import register_peer
 from peer.membership.stewards.admission import (
@@ -31,9 +32,9 @@ from soma_protocol.records import replace
 from soma_protocol.signing import Signer, normalize_fingerprint, root_fingerprint
 from soma_registry.memory import MemoryShare
 
-MAX_OPEN_HOMES = 128  # Each takes 3 MB, and several times that in a large network.
-# Peers tick in rotation, so if their homes do not all fit, keeping many open gains nothing.
-ROTATING_HOMES = 24
+MAX_OPEN_HOMES = 128  # Each takes at least 3 MB, and at most one file descriptor.
+# A simulated home has one user, and need not survive a crash.
+_FILE_PRAGMAS = ("locking_mode = EXCLUSIVE", "journal_mode = MEMORY", "synchronous = OFF")
 _STEWARD = "kay"
 _UPTIME_MS = 600_000  # At the start of a run.
 # A run must depend neither on this machine's time zone nor on its embedding model.
@@ -70,16 +71,28 @@ class _ReportingShare(MemoryShare):
             self.on_write(path)
 
 
-class _MemoryDatabase(Database):
-    """A home's database in memory, which is new or has the content that `serialize` returned."""
+class _SimulatedDatabase(Database):
+    """A home's database, which starts in memory and moves to a file when it is first suspended.
 
-    def __init__(self, image: bytes | None = None) -> None:
+    It is then used in place, so that the cost of resuming does not depend on its size.
+    """
+
+    def __init__(self) -> None:
         super().__init__(":memory:", create=True)
-        if image is not None:
-            self._connection.deserialize(image)
 
-    def serialize(self) -> bytes:
-        return self._connection.serialize()
+    def suspend(self, file: Path) -> None:
+        if not file.exists():
+            file.write_bytes(self._connection.serialize())
+        self._connection.close()
+        del self._connection  # This frees its prepared statements.
+        self._query_cache.clear()
+
+    def resume(self, file: Path) -> None:
+        self._connection = sqlite3.connect(
+            file, isolation_level=None, cached_statements=MAX_CACHED_STATEMENTS
+        )
+        for pragma in _FILE_PRAGMAS:
+            self._connection.execute(f"PRAGMA {pragma}")
 
 
 class _MemoryArchive:
@@ -112,39 +125,43 @@ class Node:
     partner: Node | None = None
     due_ms: int | None = None
 
+    @property
+    def kind(self) -> str:
+        """`agent`, `bridge` or `owner`."""
+        if self.function is not None:
+            return "agent"
+        return "bridge" if self.partner else "owner"
+
 
 class HomePool:
-    """Keeps the homes of the latest active peers in memory, and the others in files."""
+    """Keeps the databases of the latest active peers open, and the others in files."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
         self._folder = folder
-        self._open_nodes: dict[Node, None] = {}  # The least recently used one comes first.
-        self._saved_nodes: set[Node] = set()
+        # The least recently used one comes first.
+        self._open: dict[str, _SimulatedDatabase] = {}
+        self._suspended: set[str] = set()
 
     def load(self, node: Node) -> None:
         """Make a peer's home usable until the next call, and that of its partner."""
         for member in filter(None, (node, node.partner)):
-            self._open(member)
-        is_large = len(self._open_nodes) + len(self._saved_nodes) > MAX_OPEN_HOMES
-        while is_large and len(self._open_nodes) > ROTATING_HOMES:
-            self._save(next(iter(self._open_nodes)))
+            address, db = member.peer.address, member.peer.home.db
+            assert isinstance(db, _SimulatedDatabase)
+            if address in self._suspended:
+                self._suspended.remove(address)
+                db.resume(self._folder / address)
+            self._open.pop(address, None)
+            self._open[address] = db
+        while len(self._open) > MAX_OPEN_HOMES:
+            address = next(iter(self._open))
+            self._open.pop(address).suspend(self._folder / address)
+            self._suspended.add(address)
 
-    def _open(self, node: Node) -> None:
-        if node in self._saved_nodes:
-            self._saved_nodes.remove(node)
-            node.peer.home = Home(_MemoryDatabase((self._folder / node.peer.address).read_bytes()))
-        self._open_nodes.pop(node, None)
-        self._open_nodes[node] = None
-
-    def _save(self, node: Node) -> None:
-        home = node.peer.home
-        assert isinstance(home.db, _MemoryDatabase)
-        (self._folder / node.peer.address).write_bytes(home.db.serialize())
-        home.close()
-        del self._open_nodes[node]
-        self._saved_nodes.add(node)
-        del node.peer.home  # This frees its caches.
+    def close(self) -> None:
+        """Close the open databases."""
+        for db in self._open.values():
+            db.close()
 
 
 class SimulatedCluster:
@@ -201,7 +218,7 @@ class SimulatedCluster:
         identity = Identity(
             name=name, cluster=self.name, network=network, share="memory", key=signer.key
         )
-        home = Home(_MemoryDatabase())
+        home = Home(_SimulatedDatabase())
         with home.transaction():
             home.state.begin_epoch(entropy.random_bytes)
             if config is not None:
@@ -224,9 +241,3 @@ class SimulatedCluster:
             members.append(replace(apply_card(None, card, None), roles=node.roles))
         members.sort(key=lambda member: member.name)
         sign_next_roster(self._signing, current, draft, members=tuple(members))
-
-    def close(self) -> None:
-        """Free the homes."""
-        for node in self.nodes.values():
-            if hasattr(node.peer, "home"):  # A `HomePool` may have closed it.
-                node.peer.home.close()

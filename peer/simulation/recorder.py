@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.statistics import get_last_item_row_id
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.simulation.results import (
     SimulatedInsight,
@@ -12,6 +13,7 @@ from peer.simulation.results import (
     SimulatedReputation,
 )
 from soma_protocol import canonical
+from soma_protocol.page import ALL
 
 _MESSAGE_KINDS = ("note", "question", "answer", "alert")
 
@@ -26,19 +28,19 @@ class Recorder:
         self._item_cursors: dict[str, int] = defaultdict(int)
         self._knowledge_cursors: dict[str, int] = defaultdict(int)
 
-    def record_sent(self, peer: LocalPeer, time_s: int) -> list[tuple[str, str]]:
-        """Record the items that a peer has written, and return the kind and audience of each.
+    def record_sent(self, peer: LocalPeer, time_s: int) -> list[tuple[str, bytes]]:
+        """Record a peer's new items, and return the kind and the data of the published ones.
 
         They include the answers that a peer finds for its own question, which are never sent.
         """
         rows = peer.home.db.read(
-            "SELECT row_id, id, kind, audience, auto, data FROM item"
+            "SELECT id, kind, audience, auto, data FROM item NOT INDEXED"
             " WHERE row_id > ? AND author = ? ORDER BY row_id",
             self._item_cursors[peer.address],
             peer.address,
         )
-        for row_id, item_id, kind, audience, auto, data in rows:
-            self._item_cursors[peer.address] = row_id
+        self._item_cursors[peer.address] = get_last_item_row_id(peer.home.db)
+        for item_id, kind, audience, auto, data in rows:
             if kind not in ("insight", *_MESSAGE_KINDS):
                 continue
             fields = canonical.decode(data)
@@ -59,7 +61,7 @@ class Recorder:
                     fields.get("re"),
                     bool(auto),
                 )
-        return [(kind, audience) for _, _, kind, audience, _, _ in rows]
+        return [(kind, data) for _, kind, audience, _, data in rows if audience == ALL]
 
     def record_arrivals(self, bridge: LocalPeer, time_s: int) -> None:
         """Record the insights that are new in the cluster of a bridge's identity."""

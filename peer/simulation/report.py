@@ -9,14 +9,14 @@ from __future__ import annotations
 import json
 import os
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from importlib.resources import files
 from math import ceil
 from pathlib import Path
 from typing import NamedTuple
 
 from peer.home.text import format_count
-from peer.simulation.results import SimulatedTurn, SimulationResult
+from peer.simulation.results import SimulatedLoad, SimulatedTurn, SimulationResult
 from soma_protocol.errors import UsageError
 
 MAX_ROWS = 200  # Per table. The JSON file has all rows.
@@ -77,7 +77,11 @@ def summarize(result: SimulationResult) -> dict[str, str]:
     """Return the main figures of a run as short texts, by label."""
     turns = f"{len(result.turns)}, of which {len(result.failed_turns)} failed"
     insights = f"{len(result.insights)} shared"
-    if len(result.clusters) > 1:
+    if len(result.levels) > 1:
+        roots = set(result.levels[0].clusters)
+        complete = sum(not roots.isdisjoint(entry.reached_s) for entry in result.insights)
+        insights += f", of which {complete} reached a root"
+    elif len(result.clusters) > 1:
         complete = sum(len(entry.reached_s) == len(result.clusters) for entry in result.insights)
         insights += f", of which {complete} reached every cluster"
     unanswered = len(result.unanswered_questions)
@@ -88,6 +92,19 @@ def summarize(result: SimulationResult) -> dict[str, str]:
         "questions": f"{len(result.questions)} asked, of which {unanswered} got no answer",
         "insights": insights,
     } | ({"left out": f"{omitted} of routines"} if result.omissions else {})
+
+
+def describe_levels(result: SimulationResult) -> dict[str, str]:
+    """Return the mean load of a member at each level by label, or nothing without a hierarchy."""
+    return {
+        f"level {entry.level}": (
+            f"{format_count(len(entry.clusters), 'cluster')}; per member "
+            f"{entry.load.ticks:,.0f} ticks, {entry.load.items:,.0f} items, "
+            f"{entry.load.stored_bytes / 1e6:.1f} MB"
+        )
+        for entry in result.levels
+        if len(result.levels) > 1
+    }
 
 
 def check_writable(path: Path) -> None:
@@ -147,6 +164,9 @@ def _build_plots(result: SimulationResult) -> list[Plot]:
     return [
         _plot_counts("Turns", turns, result.duration_s),
         _plot_counts("Messages", messages, result.duration_s),
+        _plot_load(result, "Items per member", lambda load: load.items),
+        _plot_load(result, "Ticks per member", lambda load: load.ticks),
+        _plot_load(result, "Storage per member, in MB", lambda load: load.stored_bytes / 1e6),
         _plot_spread(result),
         _plot_reputations(result),
     ]
@@ -170,26 +190,56 @@ def _plot_counts(subject: str, times_s: Mapping[str, Sequence[int]], duration_s:
     return Plot(f"{subject} per {format_time(duration_s / _COLUMNS)}", [*counts], maximum, bars)
 
 
+def _plot_load(
+    result: SimulationResult, title: str, get_value: Callable[[SimulatedLoad], float]
+) -> Plot:
+    """Return one measure of each level's load over time. It is empty without a hierarchy."""
+    series = {
+        f"level {entry.level}": [(load.time_s, get_value(load)) for load in entry.history["all"]]
+        for entry in result.levels
+        if len(result.levels) > 1
+    }
+    return _plot_series(title, series, result.duration_s)
+
+
 def _plot_spread(result: SimulationResult) -> Plot:
-    """Return the number of insights that each cluster has, over time."""
-    maximum = _round_up(len(result.insights))
-    lines = []
-    is_named = len(result.clusters) <= _COLOURS
-    for index, cluster in enumerate(result.clusters if result.insights else ()):
-        arrivals = Counter(
-            insight.reached_s[cluster]
-            for insight in result.insights
-            if cluster in insight.reached_s
-        )
-        samples, total = [(0, 0)], 0
+    """Return the number of insights over time in each cluster, or in a level's average one."""
+    title = "Insights in each cluster"
+    groups: dict[str, Sequence[str]] = {name: [name] for name in result.clusters}
+    if len(result.levels) > 1:
+        title = "Insights per cluster"
+        groups = {f"level {entry.level}": entry.clusters for entry in result.levels}
+    times_s = defaultdict(list)
+    for insight in result.insights:
+        for cluster, time_s in insight.reached_s.items():
+            times_s[cluster].append(time_s)
+    series = {}
+    for label, clusters in groups.items() if result.insights else ():
+        arrivals = Counter(time_s for cluster in clusters for time_s in times_s[cluster])
+        samples, total = [(0, 0.0)], 0
         for time_s, count in sorted(arrivals.items()):
-            samples += [(time_s, total), (time_s, total + count)]
+            samples += [(time_s, value / len(clusters)) for value in (total, total + count)]
             total += count
-        samples.append((result.duration_s, total))
-        points = _format_points(samples, result.duration_s, maximum)
-        lines.append(Line(index if is_named else 0, points, f"{cluster}: {total}"))
-    legend = result.clusters if is_named else ["a cluster"]
-    return Plot("Insights in each cluster", legend, maximum, lines=lines)
+        series[label] = [*samples, (result.duration_s, total / len(clusters))]
+    return _plot_series(title, series, result.duration_s)
+
+
+def _plot_series(
+    title: str, series: Mapping[str, Sequence[tuple[int, float]]], duration_s: int
+) -> Plot:
+    """Return a line for each label, given its times in seconds and its values."""
+    maximum = _round_up(max((value for line in series.values() for _, value in line), default=0))
+    is_named = len(series) <= _COLOURS
+    lines = [
+        Line(
+            index if is_named else 0,
+            _format_points(samples, duration_s, maximum),
+            f"{label}: {round(samples[-1][1], 1):g}",
+        )
+        for index, (label, samples) in enumerate(series.items())
+    ]
+    legend = [line.title for line in lines] if is_named else ["point at a line for its name"]
+    return Plot(title, legend, maximum, lines=lines)
 
 
 def _plot_reputations(result: SimulationResult) -> Plot:
@@ -210,7 +260,7 @@ def _plot_reputations(result: SimulationResult) -> Plot:
     return Plot(title, [f"ends at {_LOW_SCORE} or more", "ends lower"], 1, lines=lines)
 
 
-def _round_up(count: int) -> int:
+def _round_up(count: float) -> int:
     """Return an even number for the top of an axis, whose middle is also labelled."""
     return 2 * max(ceil(count / 2), 1)
 

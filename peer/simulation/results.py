@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
 from typing import Any, Literal
 
 
@@ -87,12 +87,52 @@ class SimulatedFault:
 
 
 @dataclass(frozen=True)
+class SimulatedLoad:
+    """The mean load of some members, from the start until their last ticks before `time_s`.
+
+    Attributes:
+        members: Their number.
+        ticks: The ticks that a member has run.
+        items: The items that it has received or written, such as messages, insights and relays.
+        stored_bytes: The size of its database.
+        cpu_s: The CPU time of its ticks and turns; for a bridge, that of both identities. It varies
+            between runs, so comparisons and JSON leave it out.
+    """
+
+    time_s: int
+    members: int
+    ticks: float
+    items: float
+    stored_bytes: int
+    cpu_s: float = field(compare=False)
+
+
+@dataclass(frozen=True)
+class SimulatedLevel:
+    """The clusters at one depth of a hierarchy. Without a hierarchy, all are at level 0.
+
+    Attributes:
+        level: The number of clusters above each of them.
+        clusters: Their names.
+        load: The final load of their members.
+        history: Samples throughout the run, for `all` members and for each kind that the level has:
+            `agent`, `bridge` and `owner`.
+    """
+
+    level: int
+    clusters: Sequence[str]
+    load: SimulatedLoad
+    history: Mapping[str, Sequence[SimulatedLoad]]
+
+
+@dataclass(frozen=True)
 class SimulationResult:
     """Everything that happened in a simulation, in order. It depends only on scenario and seed.
 
     Attributes:
         agents: The addresses of all agents.
         omissions: A sentence for each part of the scenario that was not simulated.
+        levels: The load of each level, from the root down.
     """
 
     seed: int
@@ -105,6 +145,7 @@ class SimulationResult:
     insights: Sequence[SimulatedInsight]
     reputations: Sequence[SimulatedReputation]
     omissions: Sequence[str] = ()
+    levels: Sequence[SimulatedLevel] = ()
 
     @property
     def failed_turns(self) -> list[SimulatedTurn]:
@@ -128,7 +169,11 @@ class SimulationResult:
 
     def to_json(self) -> dict[str, Any]:
         """Return all fields, the number of failed turns and the ids of unanswered questions."""
-        return asdict(self) | {
+        return asdict(self, dict_factory=_keep_repeatable) | {
             "failed_turns": len(self.failed_turns),
             "unanswered_questions": [question.id for question in self.unanswered_questions],
         }
+
+
+def _keep_repeatable(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {name: value for name, value in pairs if name != "cpu_s"}

@@ -1,8 +1,8 @@
 """Run a scenario: decide which peer acts next, and let it run the real tick and turn.
 
 Time jumps from one event to the next, and a turn takes no time. A peer ticks when a file arrives in
-its inbox, when a turn or a deadline is due, when its cluster has published an item that may start a
-turn, and otherwise once per heartbeat interval. It reads the other publications, such as insights,
+its inbox, when a turn or a deadline is due, when its cluster has published an item that concerns
+it, and otherwise once per heartbeat interval. It reads the other publications, such as insights,
 at its next tick, which always precedes its next turn. A bridge ticks after every publication.
 
 The seed determines the keys, the order of simultaneous ticks and the `random` module of each turn.
@@ -18,6 +18,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from functools import cache, partial
 from itertools import count
 from pathlib import Path
@@ -40,6 +41,7 @@ from peer.simulation.functions import (
     hide_folder,
     install_function,
 )
+from peer.simulation.load import LoadMeter
 from peer.simulation.network import HomePool, Node, SimulatedClock, SimulatedCluster
 from peer.simulation.recorder import Recorder
 from peer.simulation.results import SimulatedFault, SimulatedTurn, SimulationResult
@@ -49,15 +51,17 @@ from peer.simulation.scenario import (
     START_MS,
     AgentGroup,
     Fault,
+    Layout,
     OwnerMessage,
     Scenario,
+    build_layout,
     locate_errors,
     name_bridge,
     parse_time_ms,
-    validate_scenario,
 )
 from peer.simulation.scenario_file import open_scenario
 from peer.simulation.stand_ins import SimulatedServices, load_service
+from soma_protocol import canonical
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
@@ -65,7 +69,7 @@ from soma_protocol.page import ALL
 
 DELIVERY_MS = 1_000  # From a write to the tick that it causes.
 BRIDGE_DELAY_MS = 60_000  # A bridge collects the publications of this time in one tick.
-REPUTATION_SAMPLES = 14
+SAMPLES = 14  # Of reputations and loads, at equal intervals.
 MIN_CACHE_ENTRIES = 4_000
 GC_THRESHOLD = 50_000  # Allocations between garbage collections.
 CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed form, digest.
@@ -84,14 +88,14 @@ def run_scenario(
 ) -> SimulationResult:
     """Run a scenario as `peer.simulate` describes. `make_peer` returns each `Turn.peer`."""
     with _isolate_process(seed) as folder, open_scenario(scenario) as opened:
-        validate_scenario(opened)
+        layout = build_layout(opened)
         for index, group in enumerate(opened.agents):
             with locate_errors("agents", index, "function"):
                 check_function(group.function, Path(folder, "trials", str(index)))
-        agent_count = sum(len(group.list_names()) for group in opened.agents)
+        agent_count = sum(len(group.list_names()) for _, group in layout.groups)
         with (
             speed_up_peers(agent_count),
-            closing(_Simulation(opened, make_peer, seed, folder)) as simulation,
+            closing(_Simulation(opened, layout, make_peer, seed, folder)) as simulation,
         ):
             simulation.set_up()
             return simulation.run(on_progress or (lambda fraction, turns: None))
@@ -132,22 +136,26 @@ def _isolate_process(seed: int) -> Iterator[str]:
 class _Simulation:
     """The clusters and the pending events of one run."""
 
-    def __init__(self, scenario: Scenario, make_peer: PeerFactory, seed: int, folder: str) -> None:
+    def __init__(
+        self, scenario: Scenario, layout: Layout, make_peer: PeerFactory, seed: int, folder: str
+    ) -> None:
         self._make_peer = make_peer
         self._scenario = scenario
+        self._layout = layout
         self._seed = seed
         self._folder = folder
         self._now_ms = 0
         self._end_ms = parse_time_ms(scenario.duration)
         self._heartbeat_ms = parse_time_ms(scenario.heartbeat)
         self._order = SeededRng(seed, "order")
-        self._positions = {entry.name: index for index, entry in enumerate(scenario.clusters)}
+        self._positions = {name: index for index, name in enumerate(layout.clusters)}
         self._events: list[tuple[int, int, int, Callable[[], object]]] = []
         self._event_numbers = count()
         self._clusters: dict[str, SimulatedCluster] = {}
         self._outages: Counter[str] = Counter()  # Active faults, by address or by cluster.
         self._homes = HomePool(Path(folder, "homes"))
         self._recorder = Recorder()
+        self._meter = LoadMeter({name: layout.compute_level(name) for name in layout.clusters})
         self._turns: list[SimulatedTurn] = []
         self._services: dict[str, SimulatedServices] = {}  # By the address of their agent.
 
@@ -155,25 +163,27 @@ class _Simulation:
         """Create the clusters and links, and schedule the events."""
         scenario = self._scenario
         clock = SimulatedClock(lambda: self._now_ms)
-        for index, entry in enumerate(scenario.clusters):
+        for name, index in self._layout.clusters.items():
+            entry = replace(scenario.clusters[index], name=name)
             with locate_errors("clusters", index):
                 cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
             cluster.share.on_write = partial(self._notice_write, cluster)
-            cluster.add_node(OWNER)
-        for first, second in scenario.links:
+            self._homes.load(cluster.add_node(OWNER))
+        for first, second in self._layout.links.values():
             near, far = (
                 self._clusters[local].add_node(name_bridge(remote), LINK_ROLE_PREFIX + remote)
                 for local, remote in ((first, second), (second, first))
             )
             near.partner, far.partner = far, near
             near.peer.linked[second], far.peer.linked[first] = far.peer, near.peer
+            self._homes.load(near)
         for cluster in self._clusters.values():
             nodes = [*cluster.nodes.values()]
             linked = [name for node in nodes for name in node.peer.linked]
             cluster.admit(nodes, {name: self._clusters[name].root for name in linked})
             self._start(nodes)
         load_once = cache(load_service)  # Agents that name the same function share its state.
-        for index, group in enumerate(scenario.agents):
+        for index, group in self._layout.groups:
             functions = {}
             for name, stand_in in group.connections.items():
                 with locate_errors("agents", index, "connections", name, "function"):
@@ -186,8 +196,8 @@ class _Simulation:
                 self._schedule(parse_time_ms(fault.until), partial(self._apply_fault, fault, -1))
         for message in scenario.messages:
             self._schedule(parse_time_ms(message.at), partial(self._send, message))
-        for number in range(1, REPUTATION_SAMPLES):
-            self._schedule(self._end_ms * number // REPUTATION_SAMPLES, self._sample_reputations)
+        for number in range(1, SAMPLES):
+            self._schedule(self._end_ms * number // SAMPLES, self._sample)
 
     def run(self, on_progress: ProgressCallback) -> SimulationResult:
         """Run the events before the end in order, and return the result."""
@@ -196,7 +206,7 @@ class _Simulation:
             action()
             on_progress(self._now_ms / self._end_ms, len(self._turns))
         self._now_ms = self._end_ms
-        self._sample_reputations()
+        self._sample()
         on_progress(1, len(self._turns))
         return SimulationResult(
             seed=self._seed,
@@ -204,7 +214,7 @@ class _Simulation:
             clusters=[*self._clusters],
             agents=[
                 f"{name}@{group.cluster}"
-                for group in self._scenario.agents
+                for _, group in self._layout.groups
                 for name in group.list_names()
             ],
             faults=[
@@ -221,12 +231,12 @@ class _Simulation:
             insights=[*self._recorder.insights.values()],
             reputations=self._recorder.list_reputations(),
             omissions=[text for group in self._scenario.agents for text in group.list_omissions()],
+            levels=self._meter.list_levels(),
         )
 
     def close(self) -> None:
         """Free the homes of all peers."""
-        for cluster in self._clusters.values():
-            cluster.close()
+        self._homes.close()
 
     # ---------------------------------------------------------------------------- scripted events
 
@@ -240,7 +250,8 @@ class _Simulation:
         for node in nodes:
             self._homes.load(node)
             node.peer.next_tick_ms = self._heartbeat_ms
-            run_tick(node.peer, tick_linked=None)
+            with self._meter.measure_tick(node):
+                run_tick(node.peer, tick_linked=None)
             self._wake(node, 0 if node.peer.linked else None)
 
     def _join(self, group: AgentGroup, services: SimulatedServices) -> None:
@@ -274,7 +285,7 @@ class _Simulation:
 
     def _send(self, message: OwnerMessage) -> None:
         body = build_message_body(message.kind, message.text)
-        for group, address in self._scenario.find_agents(message.to):
+        for group, address in self._layout.find_agents(message.to):
             owner = self._clusters[group.cluster].nodes[OWNER]
             self._homes.load(owner)
             send_items(owner.peer, [owner.peer.short_name(address)], [body])
@@ -290,22 +301,26 @@ class _Simulation:
             first, second = fault.link
             targets = [f"{name_bridge(second)}@{first}", f"{name_bridge(first)}@{second}"]
         elif fault.agent:
-            targets = [address for _, address in self._scenario.find_agents(fault.agent)]
+            targets = [address for _, address in self._layout.find_agents(fault.agent)]
         else:
             targets = [fault.folder]
         self._outages.update(dict.fromkeys(targets, change))
-        for cluster in self._clusters.values():
+        for target in targets:
+            name, _, cluster_name = target.rpartition("@")
+            cluster = self._clusters[cluster_name]
             cluster.share.gone = bool(self._outages[cluster.name])
             for node in cluster.nodes.values() if change < 0 else ():
-                if cluster.name in targets or node.peer.address in targets:
+                if name in ("", node.peer.name):
                     self._wake(node, 0)
 
-    def _sample_reputations(self) -> None:
+    def _sample(self) -> None:
         for cluster in self._clusters.values():
             owner = cluster.nodes[OWNER]
             self._homes.load(owner)
-            self._tick(owner)
+            with self._meter.measure_tick(owner):
+                self._tick(owner)
             self._recorder.sample_reputations(owner.peer, self._now_ms // 1000)
+        self._meter.sample(self._now_ms // 1000)
 
     # ---------------------------------------------------------------------------- ticks and turns
 
@@ -340,15 +355,28 @@ class _Simulation:
     def _notice_items(self, node: Node) -> None:
         """Record a peer's new items, and wake the peers that react to its publications."""
         time_s = self._now_ms // 1000
-        sent = self._recorder.record_sent(node.peer, time_s)
+        published = self._recorder.record_sent(node.peer, time_s)
         if node.peer.linked:
             self._recorder.record_arrivals(node.peer, time_s)
-        kinds = {kind for kind, audience in sent if audience == ALL}
-        for other in self._clusters[node.peer.identity.cluster].nodes.values() if kinds else ():
-            if not kinds <= _PASSIVE_KINDS:
+        if not published:
+            return
+        readers = {name for kind, data in published for name in self._list_readers(kind, data)}
+        for other in self._clusters[node.peer.identity.cluster].nodes.values():
+            if not readers.isdisjoint((ALL, other.peer.name, other.peer.address)):
                 self._wake(other, DELIVERY_MS)
             elif other.peer.linked and other is not node:
                 self._wake(other, BRIDGE_DELAY_MS)
+
+    def _list_readers(self, kind: str, data: bytes) -> list[str]:
+        """Return the peers that must react to a publication at once, or `ALL`."""
+        if kind not in ("question", "research"):
+            return [] if kind in _PASSIVE_KINDS else [ALL]
+        fields = canonical.decode(data)
+        body = fields.get("body", {})
+        if kind == "question":
+            return [fields["author"], *body.get("preferred_peers", ())]
+        question = self._recorder.messages.get(fields.get("thread", ""))
+        return [body.get("peer") or (question.sender if question else ALL)]
 
     def _run_if_due(self, node: Node) -> None:
         if node.due_ms != self._now_ms:
@@ -359,8 +387,9 @@ class _Simulation:
         self._homes.load(node)
         if services := self._services.get(node.peer.address):
             services.decide_calls(node.peer)
-        if self._tick(node) and node.function is not None:
-            self._take_turn(node, node.function)
+        with self._meter.measure_tick(node, node.partner):
+            if self._tick(node) and node.function is not None:
+                self._take_turn(node, node.function)
         self._wake(node, None)
 
     def _tick(self, node: Node) -> bool:

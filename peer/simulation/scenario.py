@@ -2,15 +2,19 @@
 
 A time or duration is a text such as `30m`, `6h` or `7d`, and a time counts from the start, `0m`.
 An agent is named by `NAME@CLUSTER`, or by `NAME` if no other cluster has that name. The name of a
-group stands for all of its agents.
+group stands for all of its agents. Among agents, the cluster `*.REGION` stands for every leaf below
+that region.
 """
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from itertools import accumulate
+from operator import mul
 from typing import Literal
 
 from peer.agents.connections.transport import Call
@@ -26,6 +30,9 @@ START_MS = 1_767_571_200_000  # Monday, 5 January 2026, 00:00 UTC.
 DEFAULT_CLUSTER = "main"
 OWNER = "owner"
 BRIDGE_PREFIX = "bridge-"
+MAX_HIERARCHY_CLUSTERS = 10_000
+_LEAVES_PREFIX = "*."
+_MAX_LISTED_CLUSTERS = 8
 _ROUTINE_KEYS = ("text", "every", "when", "watch")
 
 Location = tuple[str | int, ...]
@@ -64,7 +71,7 @@ class AgentGroup:
         function: A function that takes a `Turn`, or `FILE:FUNCTION`. Each agent works in its own
             temporary directory, which is empty or else a copy of the one that holds the file.
         count: The number of agents, or None for one without a number.
-        cluster: The name of their cluster.
+        cluster: The name of their cluster, or `*.REGION` for such a group in every leaf below it.
         role: One line that tells the agents and their teammates what they are for.
         every: The schedule of the heartbeat: an interval, a cron expression in UTC, or `never`. The
             default one starts turns only if there is a goal or a checklist.
@@ -124,11 +131,25 @@ class Cluster:
         name: Its name.
         goals: The text of each goal, by id.
         values: The values.
+        fan_out: The number of children of each cluster, for each level below this one. `[2, 3]`
+            adds the regions `r1.NAME` and `r2.NAME`, and the sites `s1.r1.NAME` to `s3.r2.NAME`.
+            Each is linked to its parent, and has the same goals and values.
     """
 
     name: str
     goals: Mapping[str, str] = field(default_factory=dict)
     values: Sequence[str] = ()
+    fan_out: Sequence[int] = ()
+
+    def list_descendants(self) -> list[str]:
+        """Return the names of the clusters that `fan_out` adds, level by level."""
+        descendants: list[str] = []
+        level = [self.name]
+        for depth, count in enumerate(self.fan_out, 1):
+            letter = "s" if depth == len(self.fan_out) else "r"
+            level = [f"{letter}{index + 1}.{parent}" for parent in level for index in range(count)]
+            descendants += level
+        return descendants
 
 
 @dataclass(frozen=True)
@@ -198,25 +219,104 @@ class Scenario:
     faults: Sequence[Fault] = ()
     heartbeat: str = "2h"
 
+
+class Layout:
+    """The clusters, links and agents of a scenario, with its hierarchies written out.
+
+    Attributes:
+        clusters: By name, the index of the scenario's entry that defines each cluster.
+        links: All links, by the set of their clusters.
+        groups: The index of each of the scenario's groups with its copy for each of its clusters.
+    """
+
+    def __init__(self) -> None:
+        self.clusters: dict[str, int] = {}
+        self.links: dict[frozenset[str], tuple[str, str]] = {}
+        self.groups: list[tuple[int, AgentGroup]] = []
+        self._regions: set[str] = set()
+        self._member_counts: Counter[str] = Counter()
+        self._addresses: set[str] = set()
+        self._agents: dict[str, list[tuple[AgentGroup, str]]] = defaultdict(list)  # By target.
+        self._placements: dict[str, set[str]] = defaultdict(set)  # Each short name's `cluster`.
+
+    def add_cluster(self, name: str, index: int) -> None:
+        """Add a cluster of the entry `index`. Raise `RuleError` or `UsageError` for a bad name."""
+        names.check_cluster(name)
+        _require(name not in self.clusters, f"two clusters are named {name}", "rename one")
+        self.clusters[name] = index
+        self._regions.update(_list_regions(name))
+
+    def add_link(self, link: tuple[str, str]) -> None:
+        """Link two clusters, or raise `UsageError`."""
+        for name in link:
+            self.check_cluster(name)
+            self.reserve_members(name, 1)
+        _require(len({*link}) == 2, "a link needs two clusters", "name two different ones")
+        is_new = frozenset(link) not in self.links
+        _require(is_new, "these clusters are already linked", "remove one of the links")
+        self.links[frozenset(link)] = link
+
+    def add_group(self, group: AgentGroup, index: int, cluster: str) -> None:
+        """Put the group `index` in a cluster. Raise `RuleError` or `UsageError` for a bad name."""
+        placed = replace(group, cluster=cluster)
+        self.groups.append((index, placed))
+        for name in group.list_names():
+            _check_agent_name(name)
+            address = f"{name}@{cluster}"
+            is_new = address not in self._addresses
+            _require(is_new, f"{cluster} has two agents named {name}", "rename one")
+            self._addresses.add(address)
+            for target in {name, group.name}:
+                self._placements[target].add(group.cluster)
+                self._agents[target].append((placed, address))
+                self._agents[f"{target}@{cluster}"].append((placed, address))
+
+    def reserve_members(self, cluster: str, count: int) -> None:
+        """Count further members of a cluster, and raise `UsageError` if they do not fit."""
+        self._member_counts[cluster] += count
+        is_small = self._member_counts[cluster] < limits.members_max
+        _require(is_small, f"a cluster has at most {limits.members_max} members", "add clusters")
+
+    def check_cluster(self, name: str) -> None:
+        """Raise `UsageError` unless a cluster has this name."""
+        if name not in self.clusters:
+            choices = ", ".join([*self.clusters][:_MAX_LISTED_CLUSTERS])
+            if (remainder := len(self.clusters) - _MAX_LISTED_CLUSTERS) > 0:
+                choices += f" and {remainder} more"
+            raise UsageError(f"no cluster is named {name!r}", f"choose from {choices}")
+
+    def find_clusters(self, target: str) -> list[str]:
+        """Return the clusters that a name or `*.REGION` stands for, or raise `UsageError`."""
+        region = target.removeprefix(_LEAVES_PREFIX)
+        if region == target:
+            self.check_cluster(target)
+            return [target]
+        _require(region in self._regions, f"no cluster is below {region!r}", "give it a `fan_out`")
+        below = [name for name in self.clusters if name.endswith(f".{region}")]
+        return [name for name in below if name not in self._regions]
+
     def find_agents(self, target: str) -> list[tuple[AgentGroup, str]]:
         """Return the group and the full address of each agent that a name stands for.
 
         Raises:
-            UsageError: No agent has the name, or several clusters have it.
+            UsageError: No agent has the name, or groups in different clusters have it.
         """
-        wanted, _, cluster = target.partition("@")
-        matches = [
-            (group, f"{name}@{group.cluster}")
-            for group in self.agents
-            if cluster in ("", group.cluster)
-            for name in group.list_names()
-            if wanted in (name, group.name)
-        ]
-        if not matches:
-            raise UsageError(f"no agent is named {target!r}", "use a name from `agents`")
-        if len({group.cluster for group, _ in matches}) > 1:
-            raise UsageError(f"several clusters have {target!r}", f"write {target}@CLUSTER")
+        name, _, place = target.partition("@")
+        keys = [f"{name}@{cluster}" for cluster in self.find_clusters(place)] if place else [name]
+        matches = [match for key in keys for match in self._agents.get(key, ())]
+        _require(bool(matches), f"no agent is named {target!r}", "use a name from `agents`")
+        if not place and len(self._placements[name]) > 1:
+            raise UsageError(f"several clusters have {name!r}", f"write {name}@CLUSTER")
         return matches
+
+    def compute_level(self, cluster: str) -> int:
+        """Return the number of clusters above one, which is 0 for a root."""
+        return sum(region in self.clusters for region in _list_regions(cluster))
+
+
+def _list_regions(cluster: str) -> list[str]:
+    labels = cluster.split(".")
+    return [".".join(labels[start:]) for start in range(1, len(labels))]
 
 
 class ScenarioError(UsageError):
@@ -259,23 +359,33 @@ def parse_time_ms(text: str) -> int:
     return 0 if text in ("0m", "0h", "0d") else parse_duration_ms(text, "it")
 
 
-def validate_scenario(scenario: Scenario) -> None:
-    """Raise `ScenarioError` for the first value that is invalid or contradicts another."""
+def build_layout(scenario: Scenario) -> Layout:
+    """Validate a scenario, and return its layout.
+
+    Raises:
+        ScenarioError: A value is invalid or contradicts another.
+    """
+    layout = Layout()
     for key in ("duration", "heartbeat"):
         with locate_errors(key):
             _check_interval(getattr(scenario, key))
-    _validate_clusters(scenario)
+    _add_clusters(scenario, layout)
     with locate_errors("agents"):
         _require(bool(scenario.agents), "there is no agent", "add one")
-    addresses: dict[str, set[str]] = {cluster.name: set() for cluster in scenario.clusters}
     for index, group in enumerate(scenario.agents):
+        with locate_errors("agents", index, "cluster"):
+            clusters = layout.find_clusters(group.cluster)
         _validate_group(scenario, index, group)
-        with locate_errors("agents", index, "name"):
-            _claim_names(group, addresses[group.cluster])
+        for cluster in clusters:
+            with locate_errors("agents", index, "count"):
+                layout.reserve_members(cluster, group.count or 1)
+            with locate_errors("agents", index, "name"):
+                layout.add_group(group, index, cluster)
     for index, message in enumerate(scenario.messages):
-        _validate_message(scenario, index, message)
+        _validate_message(scenario, layout, index, message)
     for index, fault in enumerate(scenario.faults):
-        _validate_fault(scenario, index, fault)
+        _validate_fault(scenario, layout, index, fault)
+    return layout
 
 
 def _require(condition: bool, problem: str, fix: str) -> None:
@@ -299,17 +409,21 @@ def _check_time(scenario: Scenario, text: str) -> None:
     _require(is_inside, f"{text} is not before the end", "choose a longer `duration`")
 
 
-def _check_cluster(scenario: Scenario, name: str) -> None:
-    known = [cluster.name for cluster in scenario.clusters]
-    _require(name in known, f"no cluster is named {name!r}", f"choose from {', '.join(known)}")
+def _check_fan_out(fan_out: Sequence[int]) -> None:
+    _require(all(count > 0 for count in fan_out), "a level is empty", "use at least 1")
+    is_small = sum(accumulate(fan_out, mul)) < MAX_HIERARCHY_CLUSTERS
+    _require(is_small, f"the limit is {MAX_HIERARCHY_CLUSTERS:,} clusters", "use smaller numbers")
 
 
-def _validate_clusters(scenario: Scenario) -> None:
+def _add_clusters(scenario: Scenario, layout: Layout) -> None:
     for index, cluster in enumerate(scenario.clusters):
         with locate_errors("clusters", index, "name"):
-            names.check_cluster(cluster.name)
-            is_new = all(other.name != cluster.name for other in scenario.clusters[:index])
-            _require(is_new, f"two clusters are named {cluster.name}", "rename one")
+            layout.add_cluster(cluster.name, index)
+        with locate_errors("clusters", index, "fan_out"):
+            _check_fan_out(cluster.fan_out)
+            for name in cluster.list_descendants():
+                layout.add_cluster(name, index)
+                layout.add_link((name.partition(".")[2], name))
         for goal_id, text in cluster.goals.items():
             with locate_errors("clusters", index, "goals", goal_id):
                 validate_goal_ids([goal_id])
@@ -322,24 +436,13 @@ def _validate_clusters(scenario: Scenario) -> None:
             _require(is_short, f"the limit is {limits.goals_max} goals or values", "remove some")
     for index, link in enumerate(scenario.links):
         with locate_errors("links", index):
-            for name in link:
-                _check_cluster(scenario, name)
-            _require(len({*link}) == 2, "a link needs two clusters", "name two different ones")
-            is_new = {*link} not in map(set, scenario.links[:index])
-            _require(is_new, "these clusters are already linked", "remove one of the links")
+            layout.add_link(link)
 
 
 def _validate_group(scenario: Scenario, index: int, group: AgentGroup) -> None:
-    with locate_errors("agents", index, "cluster"):
-        _check_cluster(scenario, group.cluster)
     for key, value in (("count", group.count), ("max_turns", group.max_turns)):
         with locate_errors("agents", index, key):
             _require(value is None or value > 0, f"{value} is too small", "use at least 1")
-    with locate_errors("agents", index, "count"):
-        groups = [other for other in scenario.agents[: index + 1] if other.cluster == group.cluster]
-        bridge_count = sum(group.cluster in link for link in scenario.links)
-        is_small = sum(other.count or 1 for other in groups) + bridge_count < limits.members_max
-        _require(is_small, f"a cluster has at most {limits.members_max} members", "add clusters")
     with locate_errors("agents", index, "role"):
         _check_line(group.role)
     with locate_errors("agents", index, "every"):
@@ -361,19 +464,18 @@ def _validate_routine(location: Location, name: str, table: Mapping[str, str]) -
         _require("text" in table, "it has no text", "add one")
 
 
-def _claim_names(group: AgentGroup, taken: set[str]) -> None:
-    for name in group.list_names():
-        names.check_name(name)
-        is_reserved = name in (OWNER, "all") or name.startswith(BRIDGE_PREFIX)
-        is_reserved = is_reserved or bool(names.get_worker_pool(name))
-        _require(not is_reserved, f"the name {name} is reserved", "choose another")
-        _require(name not in taken, f"{group.cluster} has two agents named {name}", "rename one")
-        taken.add(name)
+def _check_agent_name(name: str) -> None:
+    names.check_name(name)
+    is_reserved = name in (OWNER, "all") or name.startswith(BRIDGE_PREFIX)
+    is_reserved = is_reserved or bool(names.get_worker_pool(name))
+    _require(not is_reserved, f"the name {name} is reserved", "choose another")
 
 
-def _validate_message(scenario: Scenario, index: int, message: OwnerMessage) -> None:
+def _validate_message(
+    scenario: Scenario, layout: Layout, index: int, message: OwnerMessage
+) -> None:
     with locate_errors("messages", index, "to"):
-        recipients = scenario.find_agents(message.to)
+        recipients = layout.find_agents(message.to)
     with locate_errors("messages", index, "text"):
         validate_text(message.text)
     with locate_errors("messages", index, "at"):
@@ -386,7 +488,7 @@ def _validate_message(scenario: Scenario, index: int, message: OwnerMessage) -> 
             _check_interval(message.every)
 
 
-def _validate_fault(scenario: Scenario, index: int, fault: Fault) -> None:
+def _validate_fault(scenario: Scenario, layout: Layout, index: int, fault: Fault) -> None:
     with locate_errors("faults", index):
         is_single = sum(map(bool, (fault.agent, fault.folder, fault.link))) == 1
         _require(is_single, "a fault has one target", "set one of `agent`, `folder` and `link`")
@@ -397,11 +499,11 @@ def _validate_fault(scenario: Scenario, index: int, fault: Fault) -> None:
         _require(is_ordered, "the fault ends before it begins", "count `until` from the start")
     if fault.agent:
         with locate_errors("faults", index, "agent"):
-            scenario.find_agents(fault.agent)
+            layout.find_agents(fault.agent)
     elif fault.link:
         with locate_errors("faults", index, "link"):
-            is_linked = {*fault.link} in map(set, scenario.links)
+            is_linked = frozenset(fault.link) in layout.links
             _require(is_linked, "these clusters are not linked", "use a pair from `links`")
     else:
         with locate_errors("faults", index, "folder"):
-            _check_cluster(scenario, fault.folder)
+            layout.check_cluster(fault.folder)

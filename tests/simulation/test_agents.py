@@ -160,7 +160,6 @@ def test_result_depends_on_the_seed_but_not_on_which_homes_stay_in_memory(
     assert len({insight.text for insight in result.insights if "far" in insight.reached_s}) == 9
     assert simulate(scenario, seed=2).insights[0].text != result.insights[0].text
     monkeypatch.setattr(network, "MAX_OPEN_HOMES", 2)
-    monkeypatch.setattr(network, "ROTATING_HOMES", 2)
     assert simulate(scenario, seed=1) == result
 
 

@@ -76,7 +76,7 @@ def _show_progress(progress: Progress, shown: set[int], fraction: float, turns: 
 
 def _format_summary(result: SimulationResult, report_path: Path) -> Iterator[str]:
     yield output.bold(report.describe_run(result))
-    for label, text in report.summarize(result).items():
+    for label, text in (report.summarize(result) | report.describe_levels(result)).items():
         yield f"{output.dim(label.ljust(9))}  {text}"
     errors = Counter(turn.error for turn in result.failed_turns)
     for error, count in errors.most_common(MAX_LISTED_ERRORS):
