@@ -6,6 +6,7 @@ SUMMARY_REVISION = IntKey("summary_revision")  # Increases when a stored summary
 SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")
 BUNDLE_REJECTIONS = KeyFamily(BytesKey, "bundle_rejections")
 BUNDLE_FETCH = KeyFamily(TextKey, "bundle_fetch")  # A stamp, the next tick and the delay.
+BUNDLE_ROSTER_UPDATES = KeyFamily(IntKey, "bundle_roster_updates")
 TEAM_VOTES_STAMP = TextKey("team_votes_stamp")
 OWN_SUMMARY = BytesKey("own_summary")
 SUMMARY_STAMP = TextKey("summary_stamp")

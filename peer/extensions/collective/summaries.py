@@ -17,6 +17,7 @@ from hashlib import sha256
 from peer.extensions.collective.state_keys import (
     BUNDLE_FETCH,
     BUNDLE_REJECTIONS,
+    BUNDLE_ROSTER_UPDATES,
     OWN_SUMMARY,
     SUMMARY_BUNDLE,
     SUMMARY_REVISION,
@@ -126,6 +127,7 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
         reason = "the file of summaries is malformed or too large"
         _store(peer, bridge, list(previous.values()), dict.fromkeys(links, reason))
         return False
+    _follow_roster_updates(peer, bridge, bundle.roster_updates)
     accepted = {}
     rejected = {}
     for entry in {entry.cluster: entry for entry in bundle.summaries}.values():
@@ -146,6 +148,16 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
     _store(peer, bridge, list(accepted.values()), rejected)
     is_announced = sha256(data).hexdigest() == digest
     return is_announced and not rejected
+
+
+def _follow_roster_updates(peer: LocalPeer, bridge: str, roster_updates: int) -> None:
+    """Fetch the stored rosters again if a bridge announces a change that no summary shows."""
+    state = peer.home.state
+    if roster_updates != state.get(BUNDLE_ROSTER_UPDATES[bridge]):
+        for cluster in list(state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)):
+            fetch_remote_roster(peer, cluster, bridge)
+        with peer.home.transaction(durable=False):
+            state.put(BUNDLE_ROSTER_UPDATES[bridge], roster_updates)
 
 
 def _accept_entry(

@@ -155,9 +155,12 @@ MUTED = KeyFamily(IntKey, "muted")  # By topic, peer or cluster: a flag.
 HAS_SCAN_BACKLOG = IntKey("has_scan_backlog")  # A flag: junk files kept a scan from ending.
 UNKNOWN_FILE_CURSOR = TextKey("unknown_file_cursor")
 QUARANTINED_FILE_CURSOR = TextKey("quarantined_file_cursor")
-REMOTE_ROSTER = KeyFamily(BytesKey, "remote_roster")  # By cluster: the proving documents.
+REMOTE_ROSTER = KeyFamily(TextKey, "remote_roster")  # By cluster: the digests of its proofs.
+ROSTER_PROOF = KeyFamily(BytesKey, "roster_proof")  # By digest, compressed.
+ROSTER_UPDATES = IntKey("roster_updates")  # Increases when a stored chain is replaced.
 REMOTE_ROSTER_AT = KeyFamily(IntKey, "remote_roster_at")  # By cluster.
 REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster: bridge, day.
+PUBLISHED_ROSTERS_STAMP = KeyFamily(TextKey, "published_rosters_stamp")  # By linked cluster.
 PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
 
 # Owned by peer.knowledge.gossip. Families are by linked cluster.

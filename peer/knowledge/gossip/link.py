@@ -18,9 +18,13 @@ from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.refresh import refresh_documents
-from peer.trust.governance.remote_members import ForwardedAuthors, fetch_author_roster
+from peer.trust.governance.remote_members import (
+    ForwardedAuthors,
+    fetch_author_roster,
+    publish_remote_rosters,
+)
 from soma_protocol import canonical, limits
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import ShareError, ShareUnavailableError
 from soma_protocol.messages import Answer, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -176,6 +180,27 @@ class Link:
         """Return whether the destination's charter allows publishing this kind without approval."""
         return charter_rules.evaluate_policy(self.peer, kind, ALL).verdict == "allowed"
 
+    def provide_rosters(self, clusters: Collection[str]) -> None:
+        """Publish the rosters of clusters in the destination, now and whenever they change.
+
+        Must be called inside a transaction.
+
+        Raises:
+            ShareUnavailableError: The rosters cannot precede the items that they verify.
+        """
+        peer = self.peer
+        try:
+            if clusters:
+                linked = get_authorization(peer).linked_clusters
+                publish_remote_rosters(peer, self.remote, linked, clusters)
+        except ShareUnavailableError:
+            raise
+        except ShareError:
+            pass  # A file that was planted in place of a roster must not stop the link.
+        # The bridge verifies the authors like any other member (LINK-20).
+        for cluster in sorted(clusters):
+            fetch_author_roster(peer, cluster, peer.address)
+
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
         """Publish forwarded pages (relays) and other items in the destination cluster.
 
@@ -184,9 +209,7 @@ class Link:
         home = self.peer.home
         relays = [bundle.relay for bundle in bundles]
         home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())
-        # The bridge verifies the authors like any other member (LINK-20).
-        for cluster in sorted({cluster_of(bundle.items[0].head.author) for bundle in bundles}):
-            fetch_author_roster(self.peer, cluster, self.peer.address)
+        self.provide_rosters({cluster_of(bundle.items[0].head.author) for bundle in bundles})
         for relay, key, items in bundles:
             ids = [item.id for item in items]
             bridge = self.peer.address

@@ -20,10 +20,11 @@ from peer.home.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.storage.gossip import GossipStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.remote_members import fetch_remote_roster
+from peer.trust.governance.remote_members import fetch_remote_roster, track_remote_roster
 from peer.trust.policy import Action, allows
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import is_below
 from soma_protocol.messages import Item, Note, Relay
 from soma_protocol.relay import RelayedMail, cluster_of, route_sort_key
 
@@ -55,11 +56,29 @@ def route_messages(link: Link) -> int:
     with link.peer.home.transaction():
         count = sum(_route_relay(link, relay, key) for relay, key in relays_with_keys)
         state.put(cursor_key, f"{epoch} {relays[-1][0]}")
+    if count and is_below(link.source, link.peer.identity.cluster):
+        _request_recipient_rosters(link, [relay for relay, _ in relays_with_keys])
     # Release forwarded attachments, or they would use up the identity's storage quota.
     if with_files:
         with link.remote.home.transaction(durable=False):
             link.remote.home.attachments.release([relay.id for relay in with_files])
     return count
+
+
+def _provide_roster(link: Link, cluster: str) -> None:
+    """Publish the roster of a sender's cluster below a region, if the region can verify it."""
+    key = state_keys.REMOTE_ROSTER[cluster]
+    if link.remote.home.state.has(key) and not link.peer.home.state.has(key):
+        link.provide_rosters([cluster])
+
+
+def _request_recipient_rosters(link: Link, relays: Iterable[Item]) -> None:
+    """Have the opposite direction publish the keys of recipients, which may be offline."""
+    mails = (relay.body.mail for relay in relays if isinstance(relay.body, Relay))
+    with link.remote.home.transaction(durable=False):
+        for cluster in sorted({cluster_of(mail.to) for mail in mails if mail} - {link.source}):
+            if link.peer.home.state.has(state_keys.REMOTE_ROSTER[cluster]):
+                track_remote_roster(link.remote, cluster, link.remote.address)
 
 
 def _copy_attachments(link: Link, relays: Iterable[Item]) -> None:
@@ -102,6 +121,8 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         or not _consume_rate_limit(link, mail.author, sender)
     ):
         return False
+    if is_below(local_cluster, link.source):
+        _provide_roster(link, cluster_of(mail.author))
     if mail.to == peer.address:
         return _deliver_locally(link, mail, relay)
     if destination == local_cluster:

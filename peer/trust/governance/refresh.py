@@ -57,6 +57,7 @@ from soma_protocol.governance.documents import (
     ROOT,
     Order,
     Revocation,
+    is_below,
     scope_contains,
 )
 from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
@@ -176,6 +177,7 @@ def _is_in_transit(peer: LocalPeer, stored: StoredDocument, source_folder: str) 
     """Return whether a sibling's document is needed to halt or resume a cluster beyond this one.
 
     Delegations and revocations travel with orders, because they decide who may sign (REGION-5).
+    A cluster does not know the clusters inside other regions, so their names show the way.
     """
     if stored.type not in (ORDER, DELEGATION, REVOCATION) or "@" in stored.scope:
         return False
@@ -189,7 +191,18 @@ def _is_in_transit(peer: LocalPeer, stored: StoredDocument, source_folder: str) 
             route.split(">") for route in str(state.get(state_keys.BRIDGE_ROUTES[bridge])).split()
         ]
     source = get_folder_cluster(source_folder)
-    return any(link != source and scope_contains(stored.scope, cluster) for link, cluster in routes)
+    local = peer.identity.cluster
+    scope = stored.scope
+    return any(
+        scope_contains(scope, cluster)
+        or (
+            not scope_contains(local, scope)
+            if is_below(local, cluster)
+            else is_below(scope, cluster)
+        )
+        for link, cluster in routes
+        if link != source
+    )
 
 
 def _trust_order_key(path: str) -> tuple[bool, bool, str]:

@@ -1,16 +1,20 @@
 """Track the members of other clusters, as signed by those clusters' own stewards.
 
 A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster known
-behind it. A peer fetches a roster whenever it receives mail or knowledge from that cluster, or a
-summary that needs it, and once a day after that.
+behind it. Below a region, it publishes only the rosters that its cluster has needed. A peer fetches
+a roster whenever it receives mail or knowledge from that cluster, or a summary that needs it, and
+once a day after that.
 
 A roster is published as a chain of signed documents (`soma_protocol.governance.remote_roster`), so
 the bridge need not be trusted. Stored chains are never deleted, because an older chain, or one
-under another root, could then replace them.
+under another root, could then replace them. Chains share their first hops, so a home stores the
+proof of each hop once.
 """
 
 from __future__ import annotations
 
+import zlib
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from peer.home.effective_documents import (
@@ -21,12 +25,13 @@ from peer.home.effective_documents import (
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
-from soma_protocol.errors import RuleError, ShareError
+from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import (
     DELEGATION,
     LINK_ROLE_PREFIX,
     REVOCATION,
     ROSTER,
+    is_below,
     scope_contains,
 )
 from soma_protocol.governance.tickets import parse_admission
@@ -41,6 +46,7 @@ if TYPE_CHECKING:
 
 # Remote stewards can invent any number of clusters. Those that the local roster links are exempt.
 MAX_REMOTE_CLUSTERS = 1_000
+_PROOF_DIGEST_BYTES = 20
 
 
 def list_open_links(roster: Roster | None) -> frozenset[str]:
@@ -85,7 +91,40 @@ def find_encryption_key(peer: LocalPeer, address: str) -> str | None:
 
 def get_remote_roster(peer: LocalPeer, cluster: str) -> Roster | None:
     """Return the verified roster of another cluster, or None if no valid one is stored."""
-    return _verify_chain(peer, cluster, peer.home.state.get(state_keys.REMOTE_ROSTER[cluster]))
+    return _verify_chain(peer, cluster, _load_proofs(peer.home, cluster))
+
+
+def _load_proofs(home: Home, cluster: str) -> list[bytes]:
+    """Return the proofs of a cluster's stored chain, nearest first."""
+    digests = home.state.get(state_keys.REMOTE_ROSTER[cluster])
+    stored = [home.state.get(state_keys.ROSTER_PROOF[digest]) for digest in (digests or "").split()]
+    # Another process may have replaced the chain between the two reads.
+    if None in stored and home.state.get(state_keys.REMOTE_ROSTER[cluster]) != digests:
+        return _load_proofs(home, cluster)
+    return [zlib.decompress(proof) for proof in stored if proof]
+
+
+def _join_proofs(proofs: list[bytes]) -> bytes:
+    return b'{"clusters":[' + b",".join(proofs) + b"]}"
+
+
+def _store_proofs(home: Home, cluster: str, proofs: list[bytes]) -> None:
+    """Store a chain, and delete the proofs that no chain uses any more. Needs a transaction."""
+    state = home.state
+    digests = [
+        canonical.encode_base32(content_digest(proof)[:_PROOF_DIGEST_BYTES]) for proof in proofs
+    ]
+    for digest, proof in zip(digests, proofs, strict=True):
+        if not state.has(state_keys.ROSTER_PROOF[digest]):
+            state.put(state_keys.ROSTER_PROOF[digest], zlib.compress(proof))
+    previous = (state.get(state_keys.REMOTE_ROSTER[cluster]) or "").split()
+    state.put(state_keys.REMOTE_ROSTER[cluster], " ".join(digests))
+    if previous and previous != digests:
+        state.put(state_keys.ROSTER_UPDATES, state.get(state_keys.ROSTER_UPDATES) + 1)
+    for digest in sorted({*previous} - {*digests}):
+        clusters = state.list_suffixes(state_keys.REMOTE_ROSTER)
+        if not any(digest in str(state.get(state_keys.REMOTE_ROSTER[name])) for name in clusters):
+            state.delete(state_keys.ROSTER_PROOF[digest])
 
 
 class ForwardedAuthors:
@@ -105,8 +144,10 @@ class ForwardedAuthors:
         """Return whether the stewards of another cluster list a key for one of its members."""
         name, _, cluster = author.partition("@")
         if cluster not in self._rosters:
-            data = self._home.state.get(state_keys.REMOTE_ROSTER[cluster])
-            self._rosters[cluster] = _verify_roster(self._local_roster, cluster, data, self._now_ms)
+            proofs = _load_proofs(self._home, cluster)
+            self._rosters[cluster] = _verify_roster(
+                self._local_roster, cluster, proofs, self._now_ms
+            )
         roster = self._rosters[cluster]
         member = None if roster is None else roster.get_member(name)
         return member is not None and member.get_key_state(key) in ("active", "retired")
@@ -121,21 +162,21 @@ class ForwardedAuthors:
         return f"{author} (unverified)" if self.is_unverified(item_id, author) else author
 
 
-def _verify_chain(peer: LocalPeer, cluster: str, data: bytes | None) -> Roster | None:
-    return _verify_roster(get_authorization(peer).roster, cluster, data, peer.clock.wall_ms())
+def _verify_chain(peer: LocalPeer, cluster: str, proofs: list[bytes]) -> Roster | None:
+    return _verify_roster(get_authorization(peer).roster, cluster, proofs, peer.clock.wall_ms())
 
 
 def _verify_roster(
-    local_roster: Roster | None, cluster: str, data: bytes | None, now_ms: int
+    local_roster: Roster | None, cluster: str, proofs: list[bytes], now_ms: int
 ) -> Roster | None:
     """Verify a roster chain and return its roster with revocations applied, or None if invalid."""
     # Deferred: most clusters have no links, and an idle tick should not load this module.
     from soma_protocol.governance.remote_roster import verify_roster_chain
 
-    if local_roster is None or data is None:
+    if local_roster is None or not proofs:
         return None
     try:
-        roster, trust = verify_roster_chain(data, cluster, local_roster, now_ms)
+        roster, trust = verify_roster_chain(proofs, cluster, local_roster, now_ms)
     except RuleError:
         return None
     return apply_revocations(trust, roster)
@@ -151,7 +192,22 @@ def refresh_remote_rosters(peer: LocalPeer) -> None:
         if last_fetch_day != str(state.age_days):
             with peer.home.transaction(durable=False):
                 state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{bridge} {state.age_days}")
-            fetch_remote_roster(peer, cluster, bridge)
+            # Another bridge to the region may have taken over.
+            for name in dict.fromkeys((bridge, *_list_region_bridges(peer))):
+                fetch_remote_roster(peer, cluster, name)
+
+
+def _list_region_bridges(peer: LocalPeer) -> list[str]:
+    """Return the names of the active members that link the local cluster to a region above it."""
+    roster = get_authorization(peer).roster
+    return [
+        member.name
+        for member in (roster.members if roster else ())
+        for role in member.roles
+        if role.startswith(LINK_ROLE_PREFIX)
+        and is_below(peer.identity.cluster, role.removeprefix(LINK_ROLE_PREFIX))
+        and member.active
+    ]
 
 
 def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
@@ -160,7 +216,15 @@ def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
     A stored roster may predate the item's author. Must be called inside a transaction. The
     arguments are those of `fetch_remote_roster`.
     """
+    track_remote_roster(peer, cluster, bridge)
     fetch_remote_roster(peer, cluster, bridge)
+
+
+def track_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
+    """Record that a cluster's roster is needed, and is fetched daily from the member `bridge`.
+
+    Must be called inside a transaction.
+    """
     state = peer.home.state
     if (
         not state.has(state_keys.REMOTE_ROSTER_SOURCE[cluster])
@@ -174,7 +238,8 @@ def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
 def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
     """Fetch another cluster's roster from the peer that links to it (`bridge`).
 
-    The roster is stored if it is valid and is not a rollback to an older one.
+    The roster is stored if it is valid and is not a rollback to an older one. If the shared folder
+    is unavailable, the next tick fetches the roster of a known cluster again.
 
     Args:
         peer: The local peer.
@@ -185,46 +250,67 @@ def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
         return
     state = peer.home.state
     name = peer.short_name(bridge)
+    source_key = state_keys.REMOTE_ROSTER_SOURCE[cluster]
     try:
         data = peer_folder.fetch_roster_chain(peer.share, name, cluster)
-    except ShareError:
+    except ShareError as error:
+        if isinstance(error, ShareUnavailableError) and state.has(source_key):
+            with peer.home.db.atomic():
+                state.put(source_key, name)
         return
-    latest_roster_ms = state.get(state_keys.REMOTE_ROSTER_AT[cluster])
-    if data != state.get(state_keys.REMOTE_ROSTER[cluster]):
-        roster = _verify_chain(peer, cluster, data)
-        if roster is None or not _should_store_chain(peer, cluster, data, latest_roster_ms):
-            return
-        latest_roster_ms = max(latest_roster_ms, min(roster.at, peer.clock.wall_ms()))
+    stored = _load_proofs(peer.home, cluster)
+    if (stored and data == _join_proofs(stored)) or _accept_chain(peer, cluster, data):
+        with peer.home.db.atomic():
+            state.put(source_key, f"{name} {state.age_days}")
+
+
+def _accept_chain(peer: LocalPeer, cluster: str, data: bytes) -> bool:
+    """Store an encoded chain if it is valid and no rollback, and return whether it was stored."""
+    from soma_protocol.governance.remote_roster import split_roster_chain
+
+    try:
+        proofs = split_roster_chain(data)
+    except RuleError:
+        return False
+    latest_roster_ms = peer.home.state.get(state_keys.REMOTE_ROSTER_AT[cluster])
+    roster = _verify_chain(peer, cluster, proofs)
+    if roster is None or not _should_store_chain(peer, cluster, proofs, latest_roster_ms):
+        return False
+    latest_roster_ms = max(latest_roster_ms, min(roster.at, peer.clock.wall_ms()))
     with peer.home.db.atomic():
-        state.put_all(
-            {
-                state_keys.REMOTE_ROSTER[cluster]: data,
-                state_keys.REMOTE_ROSTER_AT[cluster]: latest_roster_ms,
-            }
-        )
-        state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{name} {state.age_days}")
+        _store_proofs(peer.home, cluster, proofs)
+        peer.home.state.put(state_keys.REMOTE_ROSTER_AT[cluster], latest_roster_ms)
+    return True
 
 
-def _should_store_chain(peer: LocalPeer, cluster: str, data: bytes, latest_roster_ms: int) -> bool:
+def _should_store_chain(
+    peer: LocalPeer, cluster: str, proofs: list[bytes], latest_roster_ms: int
+) -> bool:
     """Return whether a verified chain may be stored without a rollback or exceeding the limit."""
     from soma_protocol.governance.remote_roster import can_replace_chain
 
     local_roster = get_authorization(peer).roster
-    stored = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
+    stored = _load_proofs(peer.home, cluster)
     if local_roster is None:
         return False
-    if stored is None:
+    if not stored:
         return (
             bool(local_roster.get_linked_root(cluster))
             or len(peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER)) < MAX_REMOTE_CLUSTERS
         )
-    return can_replace_chain(data, stored, local_roster, peer.clock.wall_ms(), latest_roster_ms)
+    return can_replace_chain(proofs, stored, local_roster, peer.clock.wall_ms(), latest_roster_ms)
 
 
 def publish_remote_rosters(
-    peer: LocalPeer, remote: LocalPeer, direct_clusters: tuple[str, ...]
+    peer: LocalPeer,
+    remote: LocalPeer,
+    direct_clusters: tuple[str, ...],
+    needed: Collection[str] = (),
 ) -> None:
     """Publish the rosters of a linked cluster, and of those behind it, for local peers to read.
+
+    If the linked cluster is a region above the local one, a roster from behind it is published only
+    if it is `needed`, or if `peer` has ever needed it (LINK-150).
 
     Unchanged rosters are rewritten once a day in case they were deleted.
 
@@ -232,45 +318,60 @@ def publish_remote_rosters(
         peer: The bridge's identity in the cluster where the rosters are published.
         remote: The bridge's identity in the linked cluster.
         direct_clusters: The clusters that this bridge links directly, which need no indirect chain.
+        needed: The clusters whose items or summaries the bridge is about to publish.
+
+    Raises:
+        ShareError: A roster could not be written.
     """
     state = peer.home.state
     source = remote.identity.cluster
     if not peer.share.can_write(layout.roster_chain_path(peer.name, source)):
         return
-    routes = (
-        route.split(">") for route in (state.get(state_keys.BRIDGE_ROUTES[peer.name]) or "").split()
-    )
-    # Each file has one source, or two links of this bridge would overwrite each other.
-    other_routes = {
-        cluster for link, cluster in routes if link != source and link in direct_clusters
-    }
-    indirect_clusters = {*remote.home.state.list_suffixes(state_keys.REMOTE_ROSTER)} - {
-        *direct_clusters,
-        *other_routes,
-        peer.identity.cluster,
-    }
+    clusters = _select_indirect_clusters(peer, remote, direct_clusters, needed)
     documents = _collect_chain_documents(remote)
     admissions = _collect_admissions(remote)
-    documents_digest = content_digest(b"".join((*documents, *admissions)))
-    publications: dict[state_keys.Key[str | None], str] = {}
-    for cluster in (source, *sorted(indirect_clusters)):
-        onward_chain = (
-            None if cluster == source else remote.home.state.get(state_keys.REMOTE_ROSTER[cluster])
-        )
-        digest = content_digest(documents_digest + (onward_chain or b""))
-        publication = f"{digest.hex()} {peer.share_stamp}"
+    prefix = content_digest(b"".join((*documents, *admissions, peer.share_stamp.encode())))
+    remote_state = remote.home.state
+    inputs = (remote_state.epoch, str(remote_state.get(state_keys.ROSTER_UPDATES)), *clusters)
+    stamp = content_digest(prefix + " ".join(inputs).encode()).hex()
+    if stamp == state.get(state_keys.PUBLISHED_ROSTERS_STAMP[source]):
+        return
+    publications: dict[state_keys.Key[str | None], str] = {
+        state_keys.PUBLISHED_ROSTERS_STAMP[source]: stamp
+    }
+    for cluster in (source, *clusters):
+        digests = remote_state.get(state_keys.REMOTE_ROSTER[cluster]) or ""
+        publication = content_digest(prefix + digests.encode()).hex()
         key = state_keys.PUBLISHED_ROSTER[f"{cluster} {source}"]
         if state.get(key) != publication:
+            onward_chain = _join_proofs(_load_proofs(remote.home, cluster))
             _write_chain(peer, cluster, source, documents, admissions, onward_chain)
             publications[key] = publication
 
     def record_outcome(is_durable: bool) -> None:
         if is_durable:
-            with peer.home.transaction(durable=False):
+            with peer.home.db.atomic():
                 state.put_all(publications)
 
-    if publications:
-        get_batching(peer.share).after_batch(record_outcome)
+    get_batching(peer.share).after_batch(record_outcome)
+
+
+def _select_indirect_clusters(
+    peer: LocalPeer, remote: LocalPeer, direct_clusters: tuple[str, ...], needed: Collection[str]
+) -> list[str]:
+    """Return the sorted clusters behind a link for `publish_remote_rosters`."""
+    state = peer.home.state
+    source = remote.identity.cluster
+    clusters = {*remote.home.state.list_suffixes(state_keys.REMOTE_ROSTER)}
+    if is_below(peer.identity.cluster, source):
+        clusters &= {*needed, *state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)}
+    # Each file has one source, or two links of this bridge would overwrite each other.
+    if other_links := {*direct_clusters} - {source}:
+        for route in (state.get(state_keys.BRIDGE_ROUTES[peer.name]) or "").split():
+            link, cluster = route.split(">")
+            if link in other_links:
+                clusters.discard(cluster)
+    return sorted(clusters - {*direct_clusters, peer.identity.cluster})
 
 
 def _write_chain(
@@ -279,12 +380,12 @@ def _write_chain(
     source: str,
     documents: list[bytes],
     admissions: list[bytes],
-    onward_chain: bytes | None,
+    onward_chain: bytes,
 ) -> None:
     """Publish a cluster's chain, unless it is too large or leads back through the local cluster."""
     from soma_protocol.governance.remote_roster import build_roster_chain
 
-    proofs = canonical.decode(onward_chain)["clusters"] if onward_chain else ()
+    proofs = canonical.decode(onward_chain)["clusters"]
     if all(proof["cluster"] != peer.identity.cluster for proof in proofs):
         data = build_roster_chain(source, documents, onward_chain, admissions)
         if len(data) <= limits.roster_chain_bytes_max:

@@ -701,6 +701,11 @@ def scope_contains(outer: str, inner: str) -> bool:
     return outer in ("*", inner) or is_in_scope(inner if "@" in inner else f"any@{inner}", outer)
 
 
+def is_below(cluster: str, region: str) -> bool:
+    """Return whether a cluster's name places it in a region other than itself."""
+    return cluster.endswith("." + region)
+
+
 def describe_halts(halts: Iterable[Order]) -> list[str]:
     """Return one line per halt with its scope and reason, for display."""
     return [describe_halt(halt.scope, halt.reason) for halt in halts]

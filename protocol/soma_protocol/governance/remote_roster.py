@@ -9,7 +9,7 @@ roster, or else from the previous roster in the chain, so a bridge cannot invent
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Annotated, Any
 
@@ -89,15 +89,22 @@ def build_roster_chain(
     return canonical.encode({"clusters": [wire.dump(first), *following]})
 
 
+def split_roster_chain(data: bytes) -> list[bytes]:
+    """Return a chain's encoded proofs, nearest first, or raise RuleError if it is malformed."""
+    chain = canonical.decode(data)
+    wire.validate(RosterChain, data, "LINK-18")
+    return [canonical.encode_unchecked(proof) for proof in chain["clusters"]]
+
+
 def verify_roster_chain(
-    data: bytes, cluster: str, local_roster: Roster, now_ms: int
+    proofs: Sequence[bytes], cluster: str, local_roster: Roster, now_ms: int
 ) -> tuple[Roster, Trust]:
     """Verify the signed member lists that lead from this cluster to a remote one.
 
     Returns the remote cluster's roster and signing authority.
 
     Args:
-        data: The encoded chain.
+        proofs: The result of `split_roster_chain`.
         cluster: The cluster at which the chain must end.
         local_roster: The roster of the local cluster, which anchors the chain.
         now_ms: The current time.
@@ -105,10 +112,9 @@ def verify_roster_chain(
     Raises:
         RuleError: The chain is invalid or does not end at `cluster` (LINK-18).
     """
-    canonical.decode(data)
     roster = local_roster
     trust: Trust | None = None
-    for proof in wire.validate(RosterChain, data, "LINK-18").clusters:
+    for proof, documents, fingerprints in map(_parse_proof, proofs):
         expected_root = local_roster.get_linked_root(proof.cluster) or roster.get_linked_root(
             proof.cluster
         )
@@ -118,12 +124,12 @@ def verify_roster_chain(
                 f"cannot verify cluster {proof.cluster}: no signed roster lists its root "
                 "fingerprint",
             )
-        if expected_root not in map(root_fingerprint, _list_roots(proof)):
+        if expected_root not in fingerprints:
             raise RuleError(
                 "LINK-18",
                 f"the root of cluster {proof.cluster} differs from the one that a steward listed",
             )
-        document, trust = _find_effective_roster(proof, now_ms)
+        document, trust = _find_effective_roster(proof.cluster, documents, now_ms)
         assert isinstance(document.body, Roster)
         roster = apply_admissions(document.body, _verify_admissions(proof, document.body), trust)
     if trust is None or roster.cluster != cluster:
@@ -133,27 +139,37 @@ def verify_roster_chain(
     return roster, trust
 
 
+@memoized
+def _parse_proof(data: bytes) -> tuple[ClusterProof, bytes, frozenset[str]]:
+    """Return a proof, its encoded documents and the fingerprints of its verified roots."""
+    proof = wire.validate(ClusterProof, data, "LINK-18")
+    fingerprints = frozenset(map(root_fingerprint, _list_roots(proof)))
+    return proof, canonical.encode_unchecked(proof.documents), fingerprints
+
+
 def can_replace_chain(
-    data: bytes, stored: bytes, local_roster: Roster, now_ms: int, latest_roster_ms: int
+    proofs: Sequence[bytes],
+    stored: Sequence[bytes],
+    local_roster: Roster,
+    now_ms: int,
+    latest_roster_ms: int,
 ) -> bool:
     """Return whether a new proof of a remote cluster's roster may replace the stored one.
 
     It may not if that would be a rollback to older documents.
 
     Args:
-        data: The new chain, which has just been verified.
+        proofs: The new chain, which has just been verified.
         stored: The previous chain, which may have expired.
         local_roster: The roster of the local cluster.
         now_ms: The current time.
         latest_roster_ms: The latest date of any roster stored for that cluster, capped at the local
             time of storing because a steward can write any date.
     """
-    new, old = (
-        wire.validate(RosterChain, chain_data, "LINK-18").clusters[-1]
-        for chain_data in (data, stored)
-    )
-    roster, trust = _find_effective_roster(new)
-    old_roster, old_trust = _find_effective_roster(old)
+    new, new_documents, _ = _parse_proof(proofs[-1])
+    old, old_documents, _ = _parse_proof(stored[-1])
+    roster, trust = _find_effective_roster(new.cluster, new_documents)
+    old_roster, old_trust = _find_effective_roster(old.cluster, old_documents)
     if trust.network != old_trust.network:
         return local_roster.get_linked_root(new.cluster) is not None
     if old_trust.hash not in (roots := _list_roots(new)):
@@ -268,13 +284,15 @@ def _evaluate_proof(documents: bytes) -> tuple[dict[str, StewardDocument], Effec
     return verified, _compute_effective(network, verified)
 
 
-def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
+def _find_effective_roster(
+    cluster: str, documents: bytes, now_ms: int = 0
+) -> tuple[StewardDocument, Trust]:
     """Return the newest roster if it is authorized; never fall back to an older one."""
-    verified, ignoring_expiry = _evaluate_proof(canonical.encode_unchecked(proof.documents))
+    verified, ignoring_expiry = _evaluate_proof(documents)
     effective = ignoring_expiry
     if effective.recompute_at_ms is not None and now_ms >= effective.recompute_at_ms:
         effective = _compute_effective(effective.trust.network, verified, now_ms)
-    type_and_scope = (ROSTER, proof.cluster)
+    type_and_scope = (ROSTER, cluster)
     newest = verified.get(ignoring_expiry.newest.get(type_and_scope, ""))
     if (
         newest is None
@@ -283,7 +301,7 @@ def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[Stewar
     ):
         raise RuleError(
             "LINK-18",
-            f"the roster of cluster {proof.cluster} is not signed by an authorized steward",
+            f"the roster of cluster {cluster} is not signed by an authorized steward",
         )
     return newest, effective.trust
 

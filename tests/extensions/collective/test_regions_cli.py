@@ -95,18 +95,21 @@ def world(template: Path, tmp_path: Path) -> Hierarchy:
 
 
 @pytest.mark.slow
-def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarchy) -> None:
-    """SUM-7, SUM-10."""
+def test_clusters_shows_alerts_topics_and_totals_three_links_away(world: Hierarchy) -> None:
+    """SUM-7, SUM-10, SUM-150."""
     ada = world.homes["ada"]
     text = "the freezer is warm " * 6 + "<script>now</script>"
     alert_id = ada("message", "alert", text, "--severity", "critical").stdout.split()[0]
     ada("knowledge", "add", "valves stick below 4 °C", "--topic", "valves")
     world.sync()
-    rows = world.list_clusters("dock.us")
+    at_leaf = world.run("dock.us", "network", "show")
+    assert [row["name"] for row in at_leaf["clusters"]] == ["eu", "us", "dock.us", "world"]
+    assert at_leaf["omitted"] == ["lab.eu", "plant.eu"]
+    rows = world.list_clusters("us")
     assert list(rows) == CLUSTERS
     lab = rows["lab.eu"]
     assert (lab["summary"], lab["health"], lab["signer"]) == ("current", "critical", "eu@lab.eu")
-    assert lab["via"] == ["us", "world", "eu"]
+    assert lab["via"] == ["world", "eu"]
     assert (lab["alerts"], lab["topics"]) == ([{"author": "ada", "text": text}], ["valves"])
     region = rows["eu"]["region"]
     assert (region["clusters"], region["alive"], region["critical"]) == (3, 9, 1)
@@ -159,8 +162,8 @@ def test_halt_crosses_clusters_outside_its_scope_without_halting_them(world: Hie
     # The steward's own peer would carry the order to `world` directly.
     for _ in range(2):
         world.sync(offline=("world",))
-    assert world.read_confirmations("halt", "dock.us") == {"lab.eu": "confirmed"}
-    rows = world.list_clusters("dock.us")
+    assert world.read_confirmations("halt", "us") == {"lab.eu": "confirmed"}
+    rows = world.list_clusters("us")
     assert [name for name in rows if rows[name]["health"] == "halted"] == ["lab.eu"]
     assert not list((world.base / "plant.eu/orders").iterdir())
     world.steward("halt", "nowhere.eu", code=3)

@@ -27,7 +27,11 @@ from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import FileKey
 from soma_protocol.governance.documents import PoolTerms, Revocation, Roster
-from soma_protocol.governance.remote_roster import can_replace_chain, verify_roster_chain
+from soma_protocol.governance.remote_roster import (
+    can_replace_chain,
+    split_roster_chain,
+    verify_roster_chain,
+)
 from soma_protocol.governance.tickets import JOIN_REQUEST, Admission
 from soma_protocol.governance.trust import find_authorization_error
 from soma_protocol.governance.verify import sign_document, verify_document
@@ -443,9 +447,9 @@ def test_linked_cluster_sees_admissions_and_refuses_their_rollback(invitation: I
     assert isinstance(anchor, Roster)
     door = invitation.refresh(other.peers["door"])
 
-    def publish_chain() -> bytes:
+    def publish_chain() -> list[bytes]:
         publish_remote_rosters(door, invitation.refresh(), (cluster,))
-        return peer_folder.fetch_roster_chain(door.share, "door", cluster)
+        return split_roster_chain(peer_folder.fetch_roster_chain(door.share, "door", cluster))
 
     chains = [publish_chain()]
     invitation.join()

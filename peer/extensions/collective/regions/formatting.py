@@ -68,8 +68,15 @@ def list_sections(report: Row) -> list[tuple[str, list[str]]]:
         ("Critical alerts", [line for cluster in clusters for line in _describe_alerts(cluster)]),
         ("Problems", [line for cluster in clusters for line in _describe_problems(cluster)]),
         ("Regions", [_describe_region(cluster) for cluster in clusters if cluster["region"]]),
+        ("Not shown", list(_describe_omitted(report["omitted"]))),
     ]
     return [(title, lines) for title, lines in sections if lines]
+
+
+def _describe_omitted(names: list[str]) -> Iterator[str]:
+    if names:
+        yield f"{', '.join(names)}, and any clusters behind them"
+        yield "for their health and halts, run `peer network show` in their region"
 
 
 def _describe_alerts(cluster: Row) -> Iterator[str]:

@@ -13,7 +13,7 @@ from typing import Literal
 from peer.extensions.collective.regions.refresh import refresh_summaries
 from peer.extensions.collective.regions.summarize import build_summary, list_cluster_orders
 from peer.extensions.collective.summaries import ClusterDirectory, is_stale, iter_rejections
-from peer.extensions.collective.wire.summary import Summary, Totals, list_links
+from peer.extensions.collective.wire.summary import Summary, Totals, is_summary_passed, list_links
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization, get_effective_documents
@@ -99,10 +99,16 @@ class OrderStatus(JsonModel):
 
 @record
 class ClusterReport(JsonModel):
-    """The reachable clusters, each region before those inside it, and the orders for them."""
+    """The reachable clusters, each region before those inside it, and the orders for them.
+
+    Attributes:
+        omitted: The known clusters that report only to a region above the local cluster, or to
+            another region. The clusters behind them are left out too.
+    """
 
     clusters: tuple[ClusterStatus, ...]
     orders: tuple[OrderStatus, ...]
+    omitted: tuple[str, ...] = ()
 
 
 def read_cluster_report(
@@ -120,7 +126,7 @@ def build_cluster_report(peer: LocalPeer) -> ClusterReport:
     if get_authorization(peer).roster is None:
         return ClusterReport((), ())
     directory = ClusterDirectory(peer)
-    routes = find_routes(peer, directory)
+    routes, omitted = find_routes(peer, directory)
     rejections = dict(iter_rejections(peer))
     summaries = {}
     statuses = []
@@ -148,28 +154,40 @@ def build_cluster_report(peer: LocalPeer) -> ClusterReport:
     names = [status.name for status in statuses]
     # Without links, confirmations are not recorded; `peer network show` lists them by member.
     orders = _iter_orders(peer, directory, names, summaries) if len(names) > 1 else ()
-    return ClusterReport(tuple(statuses), tuple(orders))
+    return ClusterReport(tuple(statuses), tuple(orders), tuple(omitted))
 
 
-def find_routes(peer: LocalPeer, directory: ClusterDirectory) -> dict[str, tuple[str, ...]]:
-    """Return each cluster that verified rosters lead to, with the clusters in between."""
+def find_routes(
+    peer: LocalPeer, directory: ClusterDirectory
+) -> tuple[dict[str, tuple[str, ...]], list[str]]:
+    """Follow the links in verified rosters.
+
+    Returns:
+        Each cluster whose summary can arrive, with the clusters in between, and the sorted names
+        of the other clusters that these link to.
+    """
     local = peer.identity.cluster
     routes: dict[str, tuple[str, ...]] = {local: ()}
     queue = [local]
+    omitted = set[str]()
     while queue and len(routes) <= MAX_REMOTE_CLUSTERS:
         cluster = queue.pop(0)
         roster = directory.get_roster(cluster)
         for link in sorted(list_links(roster) - routes.keys()) if roster else ():
-            routes[link] = () if cluster == local else (*routes[cluster], cluster)
-            queue.append(link)
-    return routes
+            via = () if cluster == local else (*routes[cluster], cluster)
+            if is_summary_passed(local, (*via, link)):
+                routes[link] = via
+                queue.append(link)
+            else:
+                omitted.add(link)
+    return routes, sorted(omitted - routes.keys())
 
 
 def list_network_clusters(peer: LocalPeer) -> list[str]:
     """Return the reachable clusters, except those that are known to have another root."""
     directory = ClusterDirectory(peer)
-    routes = find_routes(peer, directory)
-    return [name for name in routes if not _is_independent(peer, directory, name)]
+    routes, omitted = find_routes(peer, directory)
+    return [name for name in (*routes, *omitted) if not _is_independent(peer, directory, name)]
 
 
 def _is_independent(peer: LocalPeer, directory: ClusterDirectory, cluster: str) -> bool:

@@ -2,7 +2,8 @@
 
 Each identity of a bridge signs in its own tick, so the summary of a cluster whose folder is
 unreachable grows stale. The other identity publishes it with the summaries from beyond that
-cluster, except those that came from the destination (path-vector routing).
+cluster, except those that came from the destination (path-vector routing). Summaries that have gone
+up to a region do not go down again.
 
 Like heartbeats, summaries are written during a halt, because they confirm it. They are written only
 after a change or a renewal. Renewals are aligned to the wall clock, so that those of many clusters
@@ -31,6 +32,7 @@ from peer.extensions.collective.wire.summary import (
     SUMMARY,
     BundleEntry,
     encode_bundle,
+    is_summary_passed,
 )
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -40,6 +42,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError, ShareError, UsageError
+from soma_protocol.governance.documents import is_below
 from soma_protocol.records import replace
 from soma_protocol.signing import sign_envelope
 from soma_registry import layout, peer_folder
@@ -100,7 +103,12 @@ def _publish_bundle(peer: LocalPeer) -> None:
             for remote in opened
             if remote and not is_blocked_by_charter(remote, remote.address, "summary")
         ]
-        location = f"{peer.share_stamp}|"
+        roster_updates = sum(
+            remote.home.state.get(state_keys.ROSTER_UPDATES)
+            for remote in remotes
+            if is_below(peer.identity.cluster, remote.identity.cluster)
+        )
+        location = f"{peer.share_stamp} {roster_updates}|"
         stamp = location + " ".join(
             f"{remote.home.state.epoch}/{remote.home.state.get(SUMMARY_REVISION)}"
             for remote in remotes
@@ -108,13 +116,15 @@ def _publish_bundle(peer: LocalPeer) -> None:
         if stamp == last_stamp:
             return
         entries = _collect_entries(remotes, peer.identity.cluster)
-        data = encode_bundle(entries)
+        data = encode_bundle(entries, roster_updates)
         digest = sha256(data).hexdigest()
         is_changed = digest != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
         if is_changed or not last_stamp.startswith(location):
             with get_batching(peer.share).batch():
                 for remote in remotes:  # Readers need the rosters to verify the summaries.
-                    publish_remote_rosters(peer, remote, linked)
+                    publish_remote_rosters(
+                        peer, remote, linked, [entry.cluster for entry in entries]
+                    )
                 path = layout.summaries_path(peer.name)
                 peer_folder.write_own_file(peer.share, peer.name, path, data)
     with peer.home.transaction(durable=False):
@@ -139,6 +149,7 @@ def _collect_entries(remotes: list[LocalPeer], destination: str) -> list[BundleE
         entries += [
             replace(stored.entry, via=(source, *stored.entry.via))
             for stored in select_reachable(remote, destination).values()
+            if is_summary_passed(destination, (source, *stored.entry.route))
         ]
     entries.sort(key=lambda entry: -len(entry.via))
     return list({entry.cluster: entry for entry in entries}.values())

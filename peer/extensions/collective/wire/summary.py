@@ -9,6 +9,7 @@ Regions follow from names: `lab.eu` lies in the region `eu`.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from itertools import pairwise
 from typing import Annotated, Any, Final, Literal
 
 from peer.extensions.collective.wire.limits import (
@@ -21,9 +22,9 @@ from peer.extensions.collective.wire.limits import (
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Roster
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Roster, is_below
 from soma_protocol.peer_documents import verify_peer_document
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_protocol.wire import (
     AddressText,
     AtMost,
@@ -130,9 +131,14 @@ class BundleEntry:
 
 @record(kw_only=True)
 class SummaryBundle:
-    """The summaries that one bridge publishes for the members of its cluster."""
+    """The summaries that one bridge publishes for the members of its cluster.
+
+    Attributes:
+        roster_updates: Changes when a roster from a region above the cluster may have changed.
+    """
 
     summaries: Annotated[tuple[BundleEntry, ...], AtMost(summaries_max)]
+    roster_updates: Count = 0
 
 
 @memoized
@@ -163,16 +169,17 @@ def check_summary_signer(summary: Summary, roster: Roster | None) -> None:
         raise RuleError("SUM-4", "the summary is not signed by a bridge of that cluster")
 
 
-def encode_bundle(entries: Iterable[BundleEntry]) -> bytes:
+def encode_bundle(entries: Iterable[BundleEntry], roster_updates: int = 0) -> bytes:
     """Encode as many summaries as the limits allow, the nearest and then the smallest first."""
     sized = [(len(canonical.encode_unchecked(wire.dump(entry))) + 1, entry) for entry in entries]
-    free_bytes = bundle_bytes_max - len('{"summaries":[]}')
+    bundle = SummaryBundle(summaries=(), roster_updates=roster_updates)
+    free_bytes = bundle_bytes_max - len(canonical.encode_unchecked(wire.dump(bundle)))
     fitting: list[BundleEntry] = []
     for size, entry in sorted(sized, key=lambda pair: (len(pair[1].via), pair[0], pair[1].cluster)):
         if size <= free_bytes and len(entry.route) <= limits.path_max:
             fitting.append(entry)
             free_bytes -= size
-    bundle = SummaryBundle(summaries=tuple(fitting[:summaries_max]))
+    bundle = replace(bundle, summaries=tuple(fitting[:summaries_max]))
     return canonical.encode_unchecked(wire.dump(bundle))
 
 
@@ -185,15 +192,23 @@ def add_totals(parts: Iterable[Totals]) -> Totals:
     return Totals(**sums)
 
 
-def is_inside(cluster: str, region: str) -> bool:
-    """Return whether a cluster's name places it in a region other than itself."""
-    return cluster.endswith("." + region)
+def is_summary_passed(reader: str, route: Iterable[str]) -> bool:
+    """Return whether a summary reaches a cluster along a route, given nearest first (SUM-150).
+
+    A summary that has gone up to a region never goes down, or each leaf would store all of them.
+    """
+    has_left_region = False
+    for near, far in pairwise((reader, *route)):
+        if has_left_region and is_below(far, near):
+            return False
+        has_left_region |= is_below(near, far)
+    return True
 
 
 def select_outermost(clusters: Collection[str]) -> list[str]:
     """Return the sorted clusters that lie in none of the others, so that none counts twice."""
     return sorted(
-        cluster for cluster in clusters if not any(is_inside(cluster, other) for other in clusters)
+        cluster for cluster in clusters if not any(is_below(cluster, other) for other in clusters)
     )
 
 
@@ -206,6 +221,4 @@ def list_links(roster: Roster) -> set[str]:
 
 def list_subclusters(roster: Roster) -> list[str]:
     """Return the linked clusters that make up the region of a roster's cluster."""
-    return select_outermost(
-        [link for link in list_links(roster) if is_inside(link, roster.cluster)]
-    )
+    return select_outermost([link for link in list_links(roster) if is_below(link, roster.cluster)])

@@ -1,0 +1,100 @@
+"""The rosters that a leaf of a hierarchy keeps (LINK-150)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from peer.trust.governance.remote_members import find_encryption_key, get_remote_roster
+from soma_protocol.cache import enable_cache
+from soma_registry import layout
+from tests.support.links import add_bridge, copy_linked_clusters, read_inbox_texts, revoke_key
+from tests.support.network import Network
+
+pytestmark = pytest.mark.costly
+
+HOME, SIBLING, FAR = "lab.eu.top", "mill.eu.top", "dock.us.top"
+Tree = dict[str, Network]
+
+
+def sync(tree: Tree, rounds: int = 6, *, step_s: int = 2, offline: str = "") -> None:
+    """Tick all peers except the one with the address `offline`."""
+    for _ in range(rounds):
+        tree["top"].clock.advance(step_s * 1000)
+        for network in tree.values():
+            for name, peer in network.peers.items():
+                if peer.address != offline:
+                    network.tick(name)
+
+
+def list_distant_rosters(tree: Tree, leaf: str) -> set[str]:
+    """Return the clusters in a leaf's folder or homes, except the regions above it."""
+    network = tree[leaf]
+    files = network.list_files()
+    return {
+        cluster
+        for cluster in tree
+        for name, peer in network.peers.items()
+        if layout.roster_chain_path(name, cluster) in files or get_remote_roster(peer, cluster)
+        if not leaf.endswith(cluster)
+    }
+
+
+@pytest.fixture(scope="module")
+def template() -> Tree:
+    tree: Tree = {}
+    with enable_cache(10_000):
+        for seed, name in enumerate(("top", "eu.top", "us.top", HOME, SIBLING, FAR)):
+            tree[name] = Network(("ada",), cluster=name, seed=seed)
+            if parent := name.partition(".")[2]:
+                tree[name].clock = tree[parent].clock
+                add_bridge(tree[parent], tree[name])
+        sync(tree)
+    return tree
+
+
+@pytest.fixture
+def tree(template: Tree) -> Iterator[Tree]:
+    with enable_cache(10_000):
+        yield dict(zip(template, copy_linked_clusters(list(template.values())), strict=True))
+
+
+def test_mail_between_leaves_brings_only_their_rosters_and_needs_no_retry(tree: Tree) -> None:
+    assert list_distant_rosters(tree, HOME) == set()
+    tree[HOME].send("ada", f"ada@{FAR}", "hello")
+    sync(tree, 12)
+    assert read_inbox_texts(tree[FAR].peers["ada"]) == ["hello"]
+    tree[FAR].send("ada", f"ada@{HOME}", "welcome")
+    sync(tree)
+    assert read_inbox_texts(tree[HOME].peers["ada"]) == ["welcome"]
+    kept = {leaf: list_distant_rosters(tree, leaf) for leaf in (HOME, SIBLING, FAR)}
+    assert kept == {HOME: {FAR}, SIBLING: set(), FAR: {HOME}}
+
+
+def test_first_mail_arrives_although_sender_and_recipient_are_never_online_together(
+    tree: Tree,
+) -> None:
+    tree[HOME].send("ada", f"ada@{FAR}", "hello")
+    sync(tree, 20, step_s=6 * 3600, offline=f"ada@{FAR}")
+    sync(tree, offline=f"ada@{HOME}")
+    assert read_inbox_texts(tree[FAR].peers["ada"]) == ["hello"]
+
+
+@pytest.mark.parametrize(
+    "step_s", [86_400, pytest.param(2, marks=pytest.mark.extensions("collective"))]
+)
+def test_rotation_and_revocation_reach_a_kept_roster(tree: Tree, step_s: int) -> None:
+    """SUM-151."""
+    address = f"ada@{FAR}"
+    tree[FAR].send("ada", f"ada@{HOME}", "hello")
+    sync(tree, 16)
+    reader = tree[HOME].peers["ada" if step_s == 86_400 else "to-eu"]
+    first_key = find_encryption_key(reader, address)
+    assert first_key is not None
+    tree[FAR].rekey("ada")
+    sync(tree, step_s=step_s, offline=address)
+    assert find_encryption_key(reader, address) not in (first_key, None)
+    revoke_key(tree[FAR], tree[FAR].peers["ada"].signer.key)
+    sync(tree, step_s=step_s, offline=address)
+    assert find_encryption_key(reader, address) is None
