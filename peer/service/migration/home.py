@@ -26,7 +26,7 @@ from peer.home.clock import SystemClock
 from peer.home.config.settings import SETTINGS_FILE
 from peer.home.environment import RECORD_FILE
 from peer.home.item_kinds import list_item_kinds
-from peer.home.storage import open_home_in, paths
+from peer.home.storage import Home, open_home_in, paths, state_keys
 from peer.home.storage.database import (
     BUSY_TIMEOUT_S,
     SCHEMA_VERSION,
@@ -39,7 +39,9 @@ from peer.service.migration.obstacles import list_obstacles
 from peer.service.migration.settings import convert_settings
 from peer.service.scheduling.install import list_jobs
 from peer.service.scheduling.service import wait_until
+from peer.trust.governance.remote_members import store_proofs
 from soma_protocol.errors import DamagedHomeError, HomeError, HumanNeededError
+from soma_protocol.governance.remote_roster import split_roster_chain
 
 BACKUP_FOLDER = "backup-0.4"  # In a peer's directory, which is closed to agents.
 REPORT_FILE = "upgrade.txt"  # In the backup.
@@ -188,12 +190,25 @@ def _migrate_files(folder: str) -> str:
         row = home.db.read_one("SELECT value FROM key_value WHERE name = 'user_environment'")
         if row and not os.path.exists(record := os.path.join(root, RECORD_FILE)):
             paths.write_private(record, json.dumps([{}, *json.loads(row[0])]).encode())
+        split_stored_chains(home)
         # Nobody sees the output of a scheduled tick.
         text = "this peer was upgraded from version 0.4"
         remedy = f"see {report} for the backup and for anything that was left out"
         home.problems.open("upgraded", "info", text, remedy, SystemClock().wall_ms())
     paths.save_identity(root, "peers", identity)
     return os.fsdecode(report.read_bytes()).partition("\n\n")[0] if report.exists() else text
+
+
+def split_stored_chains(home: Home) -> None:
+    """Convert the roster chains that were stored whole. Must be called inside a transaction."""
+    rows = home.db.read(
+        "SELECT name, value FROM key_value WHERE name GLOB ? AND typeof(value) = 'blob'",
+        f"{state_keys.REMOTE_ROSTER.prefix}*",
+    )
+    for name, data in rows:
+        cluster = name.removeprefix(state_keys.REMOTE_ROSTER.prefix)
+        home.state.delete(state_keys.REMOTE_ROSTER[cluster])
+        store_proofs(home, cluster, split_roster_chain(data))
 
 
 def _mark_background_work(folder: str, identity: paths.Identity) -> None:

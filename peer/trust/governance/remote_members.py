@@ -108,7 +108,7 @@ def _join_proofs(proofs: list[bytes]) -> bytes:
     return b'{"clusters":[' + b",".join(proofs) + b"]}"
 
 
-def _store_proofs(home: Home, cluster: str, proofs: list[bytes]) -> None:
+def store_proofs(home: Home, cluster: str, proofs: list[bytes]) -> None:
     """Store a chain, and delete the proofs that no chain uses any more. Needs a transaction."""
     state = home.state
     digests = [
@@ -278,7 +278,7 @@ def _accept_chain(peer: LocalPeer, cluster: str, data: bytes) -> bool:
         return False
     latest_roster_ms = max(latest_roster_ms, min(roster.at, peer.clock.wall_ms()))
     with peer.home.db.atomic():
-        _store_proofs(peer.home, cluster, proofs)
+        store_proofs(peer.home, cluster, proofs)
         peer.home.state.put(state_keys.REMOTE_ROSTER_AT[cluster], latest_roster_ms)
     return True
 

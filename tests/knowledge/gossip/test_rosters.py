@@ -6,9 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from peer.home.storage import state_keys
+from peer.service.migration.home import split_stored_chains
 from peer.trust.governance.remote_members import find_encryption_key, get_remote_roster
 from soma_protocol.cache import enable_cache
 from soma_registry import layout
+from tests.support import homes
 from tests.support.links import add_bridge, copy_linked_clusters, read_inbox_texts, revoke_key
 from tests.support.network import Network
 
@@ -79,6 +82,16 @@ def test_first_mail_arrives_although_sender_and_recipient_are_never_online_toget
     sync(tree, 20, step_s=6 * 3600, offline=f"ada@{FAR}")
     sync(tree, offline=f"ada@{HOME}")
     assert read_inbox_texts(tree[FAR].peers["ada"]) == ["hello"]
+
+
+def test_chain_of_an_earlier_release_is_still_valid_after_the_migration(tree: Tree) -> None:
+    ada = tree[HOME].peers["ada"]
+    chain = tree[HOME].read_file(layout.roster_chain_path("to-eu", "eu.top"))
+    homes.set_value(ada, state_keys.BytesKey("remote_roster:eu.top"), chain)
+    for _ in range(2):
+        with ada.home.transaction():
+            split_stored_chains(ada.home)
+        assert get_remote_roster(ada, "eu.top") is not None
 
 
 @pytest.mark.parametrize(

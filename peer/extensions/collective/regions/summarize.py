@@ -54,7 +54,9 @@ _EXTERNAL_READER = "reader@"  # This address is in no cluster.
 def compute_input_stamp(peer: LocalPeer) -> str:
     """Return a text that changes whenever the summary may have changed, and at least hourly."""
     state = peer.home.state
+    roster = get_authorization(peer).roster
     inputs = (
+        roster and roster.version,
         peer.clock.wall_ms() // HOUR_MS,
         peer.next_tick_ms,
         peer.signer.key,
