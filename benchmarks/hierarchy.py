@@ -46,9 +46,9 @@ TARGETS = (
 )
 # A run has one hour for each sample of the load, so that the samples separate its phases.
 PUBLISH_HOUR = 1
-ASK_HOUR = 3
-HEARTBEAT_HOURS = 8
-_PHASE_MINUTES = 60
+ASK_HOUR = 4
+HEARTBEAT_HOURS = 7
+_PHASE_MINUTES = 125
 _PROGRESS_INTERVAL_S = 30
 _PUBLISH = "Publish."
 _MISSING_DATA = "set NQG to a clone of github.com/xinyadu/nqg"

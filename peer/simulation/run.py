@@ -61,7 +61,7 @@ from peer.simulation.scenario import (
 )
 from peer.simulation.scenario_file import open_scenario
 from peer.simulation.stand_ins import SimulatedServices, load_service
-from soma_protocol import canonical
+from soma_protocol import canonical, limits
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
@@ -94,7 +94,7 @@ def run_scenario(
                 check_function(group.function, Path(folder, "trials", str(index)))
         agent_count = sum(len(group.list_names()) for _, group in layout.groups)
         with (
-            speed_up_peers(agent_count),
+            speed_up_peers(min(agent_count, limits.members_max)),  # Clusters tick one by one.
             closing(_Simulation(opened, layout, make_peer, seed, folder)) as simulation,
         ):
             simulation.set_up()

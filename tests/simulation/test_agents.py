@@ -146,6 +146,23 @@ def test_insight_crosses_links_after_an_outage_and_earns_its_author_a_reputation
     assert scores["south", "author@north"] > 0.5
 
 
+def test_dotted_and_long_cluster_names_work_in_links_faults_and_patterns() -> None:
+    sites = ["dock.eu", "dock.us", f"{'x' * 32}.eu"]
+    scenario = Scenario(
+        duration="2h",
+        clusters=[Cluster(name) for name in ("eu", *sites)],
+        links=[("eu", site) for site in sites],
+        agents=[
+            AgentGroup("scout", lambda turn: turn.share(answer(turn)), cluster=site, export=True)
+            for site in sites
+        ],
+        messages=[OwnerMessage("scout@*.eu", "Share.", kind="note", at="30m")],
+        faults=[Fault("10m", "1h", link=("dock.eu", "eu"))],
+    )
+    hours = {entry.author: entry.reached_s["eu"] // HOUR_S for entry in simulate(scenario).insights}
+    assert hours == {"scout@dock.eu": 1, f"scout@{sites[2]}": 0}
+
+
 def test_result_depends_on_the_seed_but_not_on_which_homes_stay_in_memory(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

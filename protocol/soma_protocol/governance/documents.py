@@ -21,6 +21,7 @@ it was signed, and is void in any other.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from operator import attrgetter
 from typing import Annotated, Final, Literal
 
 from soma_protocol import limits
@@ -621,9 +622,9 @@ class Roster:
 
     def get_member(self, name: str) -> Member | None:
         """Return the member with this short name, or None."""
-        from bisect import bisect_left  # Deferred: most commands never look up a member.
+        import bisect  # Deferred: most commands never look up a member.
 
-        index = bisect_left(self.members, name, key=lambda member: member.name)
+        index = bisect.bisect_left(self.members, name, key=attrgetter("name"))
         candidate = self.members[index] if index < len(self.members) else None
         return candidate if candidate is not None and candidate.name == name else None
 

@@ -112,6 +112,30 @@ def test_sample_scenario_has_no_failure_and_ranks_the_liar_last(peer: PeerCli) -
     assert min(result["reputations"], key=lambda row: row["score"])["author"] == "liar@partner"
 
 
+@pytest.mark.integration
+def test_fan_out_builds_a_linked_tree_and_each_levels_load_is_reported(peer: PeerCli) -> None:
+    (peer.base / "dock.py").write_text("def turn(turn):\n    turn.share('The dock is free.')\n")
+    (peer.base / "tree.toml").write_text(
+        'duration = "1h"\nclusters = [{name = "eu", fan_out = [1, 2]}]\n'
+        'agents = [{name = "scout", function = "dock.py:turn", cluster = "*.eu", export = true}]\n'
+        'messages = [{to = "scout", text = "Share.", kind = "note", at = "30m"}]\n'
+    )
+    result = peer("simulate", "tree.toml", "--json").json
+    assert result["agents"] == ["scout@s1.r1.eu", "scout@s2.r1.eu"]
+    assert ["eu" in insight["reached_s"] for insight in result["insights"]] == [True, True]
+    assert [(level["clusters"], level["load"]["members"]) for level in result["levels"]] == [
+        (["eu"], 2),
+        (["r1.eu"], 4),
+        (["s1.r1.eu", "s2.r1.eu"], 6),
+    ]
+    first, *_, last = result["levels"][0]["history"]["owner"]
+    assert last["items"] - first["items"] == 2
+    assert last["ticks"] > first["ticks"]
+    assert last["stored_bytes"] > first["stored_bytes"]
+    page = (peer.base / "tree.report.html").read_text(encoding="utf-8")
+    assert page.count('<polyline class="series-2"') == 4
+
+
 @pytest.mark.parametrize(
     ("old", "new", "line"),
     [
@@ -125,6 +149,11 @@ def test_sample_scenario_has_no_failure_and_ranks_the_liar_last(peer: PeerCli) -
         ('["main", "far"]', '["main", "near"]', 4),
         ('{name = "far"}', '{name = "main"}', 2),
         ('{name = "far"}', '{name = "far", values = ["a\\nb"]}', 2),
+        ('{name = "far"}', '{name = "far", fan_out = [2, 0]}', 2),
+        ('{name = "far"}', '{name = "far", fan_out = [900, 900, 900]}', 2),
+        ('{name = "far"}', '{name = "far", fan_out = [1000]}', 2),
+        ('{name = "far"}', '{name = "far", fan_out = [1]}, {name = "s1.far"}', 2),
+        ('cluster = "far"', 'cluster = "*.far"', 16),
         ('name = "scout"\n', "", 7),
         ('"scout"', '"No name"', 8),
         ('"remote"', '"owner"', 15),
