@@ -33,6 +33,7 @@ NO_REPLY = "NO_REPLY"
 HEARTBEAT_OK = "HEARTBEAT_OK"  # OpenClaw's checklists ask for this instead.
 UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
+MAX_LINKED_ANSWER_BYTES = 8_000
 _SILENT_TEXTS = ("", NO_REPLY, HEARTBEAT_OK)
 _ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
@@ -144,6 +145,12 @@ def is_silent(text: str) -> bool:
     return text.strip(_MARKUP) in _SILENT_TEXTS
 
 
+def extract_linked_answer(text: str) -> str:
+    """Return the answer in a restricted turn's final text, or "" if it declines."""
+    is_declined = is_silent(text) or text.strip(_MARKUP) == UNKNOWN
+    return "" if is_declined else _fit_text(text.strip(), MAX_LINKED_ANSWER_BYTES)
+
+
 def _choose_body(
     peer: LocalPeer, turn: TurnRecord, reader: Reader, text: str, *, is_waiting: bool
 ) -> tuple[Body | None, bool]:
@@ -206,11 +213,11 @@ def _was_sent(
     return False
 
 
-def _fit_text(text: str) -> str:
+def _fit_text(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
     """Return a final text that fits into one message, with a remark if its end is cut off."""
     text = text.encode(errors="replace").decode()
-    length = min(len(text), MAX_TEXT_BYTES)
-    while len(canonical.encode(text[:length])) > MAX_TEXT_BYTES:
+    length = min(len(text), max_bytes)
+    while len(canonical.encode(text[:length])) > max_bytes:
         length = length * 9 // 10
     if length == len(text):
         return text

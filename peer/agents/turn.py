@@ -17,9 +17,10 @@ import os
 import runpy
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import chdir
 from datetime import datetime, timedelta
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, Literal, NoReturn, Protocol, TypeVar, cast
 from urllib.parse import unquote
 
 from peer.agents.briefing.builder import build_briefing
@@ -35,7 +36,7 @@ from peer.agents.runner.launcher import TURN_LOCK, locate_calling_turn
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import ProposedChange
 from peer.home import lock
-from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
+from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller, refuse_restricted_action
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.text import TypedRow
@@ -403,6 +404,47 @@ TurnFunction = Callable[[Turn[Any]], str | None]
 PeerFactory = Callable[[LocalPeer], _Operations]
 
 
+class _NoPeer:
+    """Stands in for the `Peer` of a restricted turn, so that every tool that needs it fails."""
+
+    def __getattr__(self, name: str) -> NoReturn:
+        refuse_restricted_action()
+
+
+class RestrictedTurn(Turn[Any]):
+    """A turn that answers a linked cluster. It has no home, so only these methods work."""
+
+    def __init__(self, briefing: TurnBriefing, prompt: str) -> None:
+        super().__init__(_NoPeer(), briefing, prompt)
+        self._replies: list[str] = []
+
+    def run(self, function: TurnFunction) -> str:
+        """Call the agent's function, and return its replies, or else its final text."""
+        text = function(self)
+        return "\n\n".join(self._replies) or ("" if text is None else str(text))
+
+    def reply(
+        self, message: TurnMessage | str, text: str, *, fyi: bool = False, attachments: _Paths = ()
+    ) -> str:
+        """Add text to the answer. That is sent when the turn ends, so the returned id is ""."""
+        self.read(message if isinstance(message, str) else message.id)
+        if attachments:
+            refuse_restricted_action()
+        self._replies.append(text)
+        return ""
+
+    def read(self, message_id: str) -> str:
+        """Return the text of the question, or raise `HumanNeededError` for any other id."""
+        if not (message_id and self.messages[0].id.startswith(message_id)):
+            refuse_restricted_action()
+        return self.messages[0].text
+
+    def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
+        """Discard the summary, or raise `HumanNeededError` for a follow-up."""
+        if follow_up is not None:
+            refuse_restricted_action()
+
+
 def load_function(reference: str, directory: str) -> TurnFunction:
     """Run the file of a `FILE:FUNCTION`, which may import its neighbours, and return the function.
 
@@ -444,8 +486,30 @@ def run_turn_in_process(
         if turn is None:
             return None
         with TemporaryDirectory() as inputs:
-            _call_function(agent, turn, function, make_peer, opener, inputs)
+            if turn.is_restricted:
+                _call_restricted(agent, turn, function, inputs)
+            else:
+                _call_function(agent, turn, function, make_peer, opener, inputs)
     return agent.home[TurnStore].get_last_turn()
+
+
+def _call_restricted(
+    agent: LocalPeer, turn: TurnRecord, function: TurnFunction, directory: str
+) -> None:
+    from peer.agents.briefing.restricted import build_restricted_briefing, copy_permitted_files
+
+    restricted = RestrictedTurn(*build_restricted_briefing(agent, turn))
+    copy_permitted_files(agent, directory)
+    outcome: str | BaseException
+    try:
+        with chdir(directory):
+            outcome = call_safely(restricted.run, function)
+    except SystemExit as error:
+        outcome = error
+    result = (
+        TurnResult(text=outcome) if isinstance(outcome, str) else TurnResult(error=repr(outcome))
+    )
+    lifecycle.end_turn(agent, turn.id, result)
 
 
 def _call_function(

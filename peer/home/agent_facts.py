@@ -110,7 +110,7 @@ def list_waiting_senders(home: Home) -> set[str]:
         "SELECT author, CASE item.kind WHEN 'question'"
         " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END"
         " FROM turn_cause JOIN item ON item.id = subject"
-        " WHERE turn_cause.state NOT IN ('handled', 'dropped')"
+        " WHERE turn_cause.state NOT IN ('handled', 'dropped') AND turn_cause.kind <> 'linked'"
     )
     return {address for row in rows for address in row if isinstance(address, str)}
 

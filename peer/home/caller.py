@@ -11,6 +11,7 @@ import re
 from _thread import get_ident
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from typing import NoReturn
 
 from peer.home.agent_programs import (
     FRAMEWORK_MARKERS,
@@ -28,6 +29,7 @@ PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server a
 UNNAMED_AGENT = "agent"  # The name of an agent whose program is unknown.
 TURN_PROGRAM = "turn"  # The program name under which an agent's own turns write.
 TURN_VARIABLE = "PEER_TURN"  # The path of the data of the turn that a process belongs to.
+RESTRICTED_VARIABLE = "PEER_RESTRICTED"  # It is set in a turn that answers a linked cluster.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
 RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of a background run has one of these.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that an agent's processes send messages as.
@@ -131,6 +133,14 @@ def refuse_framework_shell() -> None:
             "copy a command from your briefing with its path, or ask your user to run this one in"
             " a terminal",
         )
+
+
+def refuse_restricted_action() -> NoReturn:
+    """Raise the `HumanNeededError` for any action of a turn that answers a linked cluster."""
+    raise HumanNeededError(
+        "this turn can only answer its question from another cluster",
+        "give the answer as the final text, or UNKNOWN to decline",
+    )
 
 
 def get_agent_name(caller: Caller) -> str:

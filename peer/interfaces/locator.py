@@ -20,6 +20,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from peer.home.agent_facts import find_host_folder
+from peer.home.caller import RESTRICTED_VARIABLE, refuse_restricted_action
 from peer.home.storage import paths
 from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
@@ -64,10 +65,12 @@ class Locator:
         A home of version 0.4 is migrated first.
 
         Raises:
-            HumanNeededError: The migration has to wait for the user.
+            HumanNeededError: The migration has to wait for the user, or a restricted turn calls.
             UsageError: No default location can be determined.
             HomeError: The home cannot be used.
         """
+        if os.environ.get(RESTRICTED_VARIABLE):
+            refuse_restricted_action()
         home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
         paths.check_owner(home)
         paths.refuse_old_home(home)

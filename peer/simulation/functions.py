@@ -38,7 +38,8 @@ def install_function(function: str | TurnFunction, directory: Path) -> TurnFunct
         _copy_directory(Path(function.rpartition(":")[0]).absolute().parent, directory)
 
     def take_turn(turn: Turn[Any]) -> str | None:
-        with chdir(directory):
+        # A restricted turn already runs in a directory of its own.
+        with chdir(os.curdir if turn.briefing.is_restricted else directory):
             if not isinstance(function, str):
                 return function(turn)
             with _forget_modules(directory):

@@ -83,6 +83,8 @@ class AgentGroup:
         read_linked: Whether their briefings have the insights of linked clusters.
         export: Whether their insights, questions and mail may cross links.
         max_turns: The limit on one agent's turns in any 24 hours.
+        answer_linked: The daily turns in which each answers linked clusters, if it has `export`.
+        answer_files: The files beside a `FILE:FUNCTION` that those turns see.
     """
 
     name: str
@@ -98,6 +100,8 @@ class AgentGroup:
     max_turns: int = 100
     routines: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     connections: Mapping[str, StandIn] = field(default_factory=dict)
+    answer_linked: int = 0
+    answer_files: Sequence[str] = ()
 
     def list_timed_routines(self) -> tuple[Routine, ...]:
         """Return the routines that run on a schedule alone."""

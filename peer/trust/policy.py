@@ -110,6 +110,7 @@ class Action(Enum):
     RECEIVE_LESSON = Exit.PUBLICATION, "give it lessons and imported notes"
     RECEIVE_CONVERSATION = Exit.PUBLICATION, "send it a session's conversation"
     WAKE = Exit.PROCESS, "start a turn or wake a session"
+    WAKE_RESTRICTED = Exit.PROCESS, "start a turn that can only answer, within `answer_linked`"
     RUN_BUILTIN = Exit.PROCESS, "run a built-in or registered method"
     RUN_TASK = Exit.PROCESS, "run the agent, setup and checks of its task in the sandbox"
     RUN_SHELL = Exit.PROCESS, "run a shell task"
@@ -154,6 +155,7 @@ RECEIVE_LESSON          allow allow   allow ask   ask    ask   -      -      -  
 RECEIVE_CONVERSATION    allow allow   -     allow allow  -     -      -      -     -        -
 
 WAKE                    allow allow   allow allow -      -     -      -      -     -        -
+WAKE_RESTRICTED         -     -       -     -     -      -     allow  -      -     -        -
 RUN_BUILTIN             allow allow   allow allow allow  allow ask    ask    -     -        -
 RUN_TASK                allow allow   allow allow allow  ask   ask    ask    allow ask      -
 RUN_SHELL               allow ask     ask   ask   ask    ask   ask    ask    -     -        -

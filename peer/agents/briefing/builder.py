@@ -355,7 +355,7 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[RecentTurn]
     """Describe the last turns, and the earlier ones that the current one continues."""
     turns = [
         turn
-        for turn in peer.home[TurnStore].list_turns(_SCANNED_ITEMS)
+        for turn in peer.home[TurnStore].list_own_turns(_SCANNED_ITEMS)
         if turn.outcome != "running"
         if not turn.is_postponed or _list_own_entries(peer, turn)
     ]

@@ -14,6 +14,7 @@ from peer.agents.journal.descriptions import JournalAction, QuotedMessage
 from peer.agents.routines.status import RoutineStatus
 from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import list_sections
+from peer.agents.turns.store import LINKED
 from peer.agents.workspace.store import ProposedChange
 from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows
 from soma_protocol.records import field_names, record
@@ -50,7 +51,8 @@ class TurnMessage(JsonModel):
         text: Its complete text.
         thread: The id of the first message of its conversation.
         authority: `owner` for the agent's user in person, `teammate` for another trusted person or
-            an agent, or `automatic` for a notice that a program generated.
+            an agent, `automatic` for a notice that a program generated, or `linked` for an
+            outsider's question, which is only data.
         re: The id of the message that it replies to, if any.
         history: The latest earlier messages of the conversation.
         omitted_history: The number of messages that it leaves out after its first.
@@ -326,6 +328,11 @@ class TurnBriefing(JsonModel):
     budget: TurnBudget
     omitted: dict[str, int]
     sections: dict[str, Any]
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether the turn can only answer one question of a linked cluster."""
+        return any(cause.kind == LINKED for cause in self.causes)
 
     def to_json(self) -> Row:
         """Return the content of `$PEER_TURN`, where each of the `sections` is a field."""

@@ -108,6 +108,10 @@ class AgentConfig:
         exports_insights: Whether its insights, questions and mail may cross links.
         linked_insights: The user's choice of whether it reads the insights of linked clusters, or
             None to leave that to `reads_linked_insights`.
+        answer_linked: The limit on the turns of any 24 hours that answer linked clusters.
+        answer_files: The text files that those turns see, relative to `directory`.
+        confirmed_runner: The `runner` that the user has allowed to take them without a sandbox.
+            No key sets it, so neither a file nor a move can supply that confirmation.
     """
 
     directory: str
@@ -131,6 +135,9 @@ class AgentConfig:
     is_unconfined: bool = False
     exports_insights: bool = False
     linked_insights: bool | None = None
+    answer_linked: int = 0
+    answer_files: tuple[str, ...] = ()
+    confirmed_runner: tuple[str, ...] = ()
 
     def list_missing_keys(self, stored_keys: Collection[str]) -> list[str]:
         """Return the keys of the secrets that its connections name and that are not stored."""
@@ -141,6 +148,23 @@ class AgentConfig:
     def has_sandbox(self) -> bool:
         """Whether an engine takes its turns in the sandbox. Its MCP servers then have one too."""
         return bool(self.engines) and not self.is_unconfined
+
+    @property
+    def runner(self) -> tuple[str, ...]:
+        """The values that decide which program takes its turns."""
+        return (self.directory, self.command, self.function, *self.engines)
+
+    @property
+    def needs_answer_confirmation(self) -> bool:
+        """Whether it is to answer linked clusters with an unconfirmed runner without a sandbox."""
+        is_covered = self.has_sandbox or self.confirmed_runner == self.runner
+        return self.answer_linked > 0 and not is_covered
+
+    @property
+    def answers_linked(self) -> bool:
+        """Whether `answer_linked` is in effect."""
+        is_wanted = self.answer_linked > 0 and self.exports_insights
+        return is_wanted and not self.needs_answer_confirmation
 
     @property
     def reads_linked_insights(self) -> bool:

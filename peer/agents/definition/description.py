@@ -15,6 +15,11 @@ from peer.home.schedule import NEVER
 from peer.home.text import format_count, format_exact_duration, format_usd
 from soma_protocol.page import ALL
 
+UNCONFINED_ANSWERS = (
+    "other clusters can start its runner WITHOUT the sandbox; if a question misleads it, it can do "
+    "all that you can, and reveal your files or any memory of its own"
+)
+
 
 def describe_grants(
     host: LocalPeer, config: AgentConfig, previous: AgentConfig | None
@@ -37,6 +42,10 @@ def describe_grants(
     for connection in config.connections:
         yield from describe_connection(connection)
     yield from _describe_linked_sharing(host, config, previous)
+    if config.answers_linked:
+        yield f"let it answer linked clusters in {format_count(config.answer_linked, 'turn')} a day"
+        shown = ", ".join(["its role", "instructions", "exported insights", *config.answer_files])
+        yield f"show such a turn only this, all of which the asker may obtain: {shown}"
     yield "wake it for messages from you and your team"
     yield from _describe_senders(config)
     cost = f"{format_usd(config.budget_micro_usd / 1e6)} and " if config.engines else ""
@@ -127,6 +136,12 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "its turns are refused your commands, which prevents accidents but confines nothing"
     if config.linked_insights and (config.is_unconfined or not config.engines):
         yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
+    if config.answers_linked and not config.has_sandbox:
+        yield UNCONFINED_ANSWERS
+    elif config.needs_answer_confirmation:
+        yield "it answers no linked cluster until you run `peer agent add` with --answer-unconfined"
+    elif config.answer_linked and not config.exports_insights:
+        yield "it answers no linked cluster until you run `peer agent add` with --export"
     for connection in config.connections:
         yield from list_connection_risks(connection)
         if connection.mcp_command and not config.has_sandbox:

@@ -24,6 +24,8 @@ MAX_CHECKLIST_BYTES = 8_000
 MAX_DEFINITION_BYTES = 64 * 1024
 SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.
 INSTRUCTION_FILES = ("IDENTITY.md", "SOUL.md", "GOALS.md", "AGENTS.md")
+ANSWER_INSTRUCTIONS = ("IDENTITY.md", "SOUL.md", "AGENTS.md")  # For answers to linked clusters.
+MAX_ANSWER_FILE_BYTES = 48_000
 SKILLS_FOLDER = "skills"
 SKILL_FILE = "SKILL.md"
 # These stay notes even if they are imported, or the agent could not remember anything.
@@ -60,6 +62,22 @@ def read_beginning(directory: str, name: str, max_bytes: int) -> str:
         return ""
     text = data[:max_bytes].decode(errors="replace").strip()
     return text if len(data) <= max_bytes else f"{text}\n[{name} continues; read the file for more]"
+
+
+def read_answer_file(directory: str, name: str) -> str:
+    """Return the text of a file for answers to linked clusters.
+
+    Raises:
+        UsageError: It is a link, unreadable, too large or not text.
+    """
+    with open_untrusted_file(directory, name) as file:
+        data = file.read(MAX_ANSWER_FILE_BYTES + 1)
+    if len(data) > MAX_ANSWER_FILE_BYTES:
+        raise UsageError(f"{name} exceeds {MAX_ANSWER_FILE_BYTES:,} bytes", "shorten or split it")
+    with suppress(UnicodeDecodeError):
+        if b"\0" not in data:
+            return data.decode("utf-8-sig")
+    raise UsageError(f"{name} is not text", "save it as plain text in UTF-8")
 
 
 def read_checklist(directory: str) -> str:

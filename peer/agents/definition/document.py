@@ -122,7 +122,7 @@ def rebuild_config(
     checks: list[Callable[[], object]] = [
         partial(key.check, getattr(config, key.field), request)
         for key in list_keys().values()
-        if getattr(config, key.field) and key.field != "function"
+        if getattr(config, key.field) and key.field not in ("function", "answer_files")
     ]
     checks += (partial(each.check_runner, config, request) for each in list_hooks(DefinitionHooks))
     missing = [path for path in paths.list_missing_paths(config) if not is_coming(path)]
@@ -278,6 +278,9 @@ class _Document:
         runners = [name for name in self._values if name in self._runner_keys]
         if not runners:
             config = replace(config, engines=self._choose_engines(applied))
+        is_confirmed = request.previous and request.previous.confirmed_runner == config.runner
+        if is_confirmed and config.needs_answer_confirmation:
+            config = replace(config, confirmed_runner=config.runner)
         is_moved = request.previous is not None and request.previous.directory != request.directory
         for key in (self._keys[name] for name in self._values if name not in _TABLES):
             if request.changes(config, key.name, key.field) or (is_moved and key.name == "python"):

@@ -5,9 +5,11 @@ from __future__ import annotations
 import ast
 import os
 import re
+from pathlib import PurePath
 
 from peer.agents.definition.config import MAX_KEEP_DAYS
-from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks
+from peer.agents.definition.directory import read_answer_file
+from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.agents.definition.paths import shorten_path
 from peer.home.extension_points import list_hooks
 from peer.home.schedule import parse_optional_schedule
@@ -19,6 +21,8 @@ from soma_protocol.errors import UsageError
 _MIN_BUDGET_USD = 0.01
 _MAX_BUDGET_USD = 1_000_000
 _MAX_DAILY_TURNS = 100_000
+_MAX_ANSWER_TURNS = 1_000
+_MAX_ANSWER_FILES = 10
 
 
 def list_keys() -> dict[str, AgentKey]:
@@ -62,6 +66,30 @@ def _parse_max_turns(count: int, request: AgentRequest) -> int:
             "the number is out of range", f"give the turns per day, from 1 to {_MAX_DAILY_TURNS}"
         )
     return count
+
+
+def _parse_answer_turns(count: int, request: AgentRequest) -> int:
+    if not 0 <= count <= _MAX_ANSWER_TURNS:
+        raise UsageError(
+            "the number is out of range",
+            f"give up to {_MAX_ANSWER_TURNS} turns a day, or 0 for none",
+        )
+    return count
+
+
+def _parse_answer_files(texts: list[str], request: AgentRequest) -> tuple[str, ...]:
+    """Return the relative paths. Links stay unresolved, because an engine may have made them."""
+    if len(texts) > _MAX_ANSWER_FILES:
+        raise UsageError(f"there are more than {_MAX_ANSWER_FILES} files", "merge some")
+    files = []
+    for text in texts:
+        path = PurePath(os.path.normpath(os.path.join(request.directory, os.path.expanduser(text))))
+        if PurePath(request.directory) not in path.parents or not text.isprintable():
+            raise UsageError(
+                f"{text[:80]!r} is not in the agent's directory", "copy the file there"
+            )
+        files.append(path.relative_to(request.directory).as_posix())
+    return tuple(dict.fromkeys(files))
 
 
 def _parse_keep_days(days: int, request: AgentRequest) -> int:
@@ -172,4 +200,15 @@ _KEYS = (
     AgentKey("web", "reads_web", bool, "true"),
     AgentKey("export", "exports_insights", bool, "true"),
     AgentKey("read_linked", "linked_insights", bool, "true"),
+    AgentKey("answer_linked", "answer_linked", int, "10", _parse_answer_turns),
+    AgentKey(
+        "answer_files",
+        "answer_files",
+        list[str],
+        '["prices.md"]',
+        parse=_parse_answer_files,
+        dump=lambda files, _: list(files),
+        convert_option=lambda texts, request: [*_parse_answer_files(parse_grants(texts), request)],
+        check=lambda files, request: [read_answer_file(request.directory, name) for name in files],
+    ),
 )

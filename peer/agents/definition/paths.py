@@ -291,10 +291,18 @@ def _list_unconfined_paths(config: AgentConfig) -> Iterator[tuple[tuple[str, ...
                     yield ("connections", connection.name, "env"), word
 
 
+def list_runner_files(config: AgentConfig) -> list[str]:
+    """Return the absolute paths of the scripts and programs that an agent's command names."""
+    return [
+        os.path.normpath(path) for key, path in _list_unconfined_paths(config) if key == ("run",)
+    ]
+
+
 def list_missing_paths(config: AgentConfig) -> list[str]:
     """Return an agent's folders, scripts and commands' absolute paths that do not exist."""
     named = [*config.read_folders, *(routine.watch for routine in config.routines)]
     named += (path for key, path in _list_unconfined_paths(config) if len(key) == 1)
+    named += (os.path.join(config.directory, name) for name in config.answer_files)
     commands = [config.command, *(routine.when for routine in config.routines)]
     commands += (join_posix(connection.mcp_command) for connection in config.connections)
     for command in commands:

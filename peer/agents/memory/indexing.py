@@ -64,6 +64,8 @@ def _load_texts(
             yield _load_message(agent, message)
     for source, key in rows:
         if source == "turn" and (turn := home[TurnStore].find_turn(key)):
+            if turn.is_restricted:
+                continue
             yield (
                 Passage(source, key, "turn", agent.address, turn.started_at, text=turn.summary),
                 "",

@@ -177,7 +177,7 @@ def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
 def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
     """Return the starts of the heartbeats since the last action or new goal, newest first."""
     times_ms = []
-    for turn in peer.home[TurnStore].list_turns(_SCANNED_TURNS):
+    for turn in peer.home[TurnStore].list_own_turns(_SCANNED_TURNS):
         causes = json.loads(turn.causes)
         is_goal_new = any(cause["kind"] == "charter" for cause in causes)
         entries = peer.home[JournalStore].list_entries(turn.journal_id)

@@ -48,8 +48,9 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
             with lock.try_acquire(folder, launcher.TURN_LOCK) as acquired:
                 if acquired:
                     if launcher.confirm_start(peer, turn_id):
-                        turn = RunningTurn(peer, host, turn_id, ticker_module)
-                        begin_tracking(peer, turn_id, turn.config.directory)
+                        turn = _select_class(peer)(peer, host, turn_id, ticker_module)
+                        if not turn.is_restricted:
+                            begin_tracking(peer, turn_id, turn.config.directory)
                         result = _run_turn(turn)
                         turn.publish_steps(is_last=True)
                         finish_tracking(peer)
@@ -63,6 +64,14 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
         if ticker_module and (_has_more_work(peer) or not delegate_tick(peer, host)):
             _tick_after_turn(peer, host, load_ticker(ticker_module))
     compact_store(folder)
+
+
+def _select_class(peer: LocalPeer) -> type[RunningTurn]:
+    if (turn := peer.home[TurnStore].get_running_turn()) and not turn.is_restricted:
+        return RunningTurn
+    from peer.agents.runner.restricted import RestrictedRun
+
+    return RestrictedRun
 
 
 def _send_copies(peer: LocalPeer) -> None:
@@ -100,7 +109,7 @@ def _wait_for_retry(peer: LocalPeer) -> bool:
 
 def _run_turn(turn: RunningTurn) -> TurnResult:
     try:
-        with use_user_environment(turn.host, ""), turn.serve_connections():
+        with use_user_environment(turn.host, ""), turn.prepare():
             if not turn.config.engines:
                 return run_command(turn)
             if run_engines := _RUNNERS.load("engine"):

@@ -51,7 +51,10 @@ class RunningTurn:
         inputs: The directory with the attachments of its messages.
         gateway: The gateway of its connections while it runs, or None if it has none.
         variables: The environment variables with which `peer` acts as the agent.
+        is_restricted: Whether it answers a linked cluster, and so must get no tool.
     """
+
+    is_restricted = False
 
     def __init__(
         self, peer: LocalPeer, host: LocalPeer, turn_id: int, ticker_module: str = ""
@@ -72,7 +75,7 @@ class RunningTurn:
         self._log_bytes = 0
 
     @contextmanager
-    def serve_connections(self) -> Iterator[None]:
+    def prepare(self) -> Iterator[None]:
         """Make the calls of the turn's runner during a block. Raise `OSError` if that fails."""
         if not self.config.connections:
             yield

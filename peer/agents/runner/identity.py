@@ -16,6 +16,7 @@ from peer.home.caller import (
     TASK_VARIABLE,
     TURN_PROGRAM,
     TURN_VARIABLE,
+    refuse_restricted_action,
 )
 from peer.home.environment import apply_user_environment
 from peer.home.storage import open_home_in
@@ -54,6 +55,8 @@ def enter_turn(turn_folder: str) -> None:
             "this command belongs to a turn that has ended",
             "in a later turn, use the commands of that turn's briefing",
         )
+    if turn.is_restricted:
+        refuse_restricted_action()
     os.environ.pop(TASK_VARIABLE, None)
     os.environ.update(build_turn_variables(folder, identity, turn.id))
     apply_user_environment(get_home_root(folder))  # The shared folder may need git or a proxy.

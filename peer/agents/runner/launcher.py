@@ -27,7 +27,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
-from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
+from peer.agents.turns.store import LINKED, TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder, is_handover_due, list_agent_folders
@@ -41,7 +41,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, make_private_folder, write_private
 from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol import canonical, wire
+from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import replace
@@ -181,7 +181,9 @@ def _find_queue_time(peer: LocalPeer) -> int | None:
     due = list_due_causes(peer)
     if not due or peer.home[TurnStore].get_running_turn() or find_obstacle(peer):
         return None
-    since_ms = min(max(cause.added_at, cause.due_at) for cause in due)
+    # Outsiders' questions wait for the own work of all agents of the machine.
+    own_times_ms = [max(cause.added_at, cause.due_at) for cause in due if cause.kind != LINKED]
+    since_ms = min(own_times_ms, default=due[0].added_at + DAY_MS)
     return since_ms if get_authorization(peer).may_act else None
 
 
@@ -339,9 +341,15 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
         if name.isdecimal() and not turn.id - KEPT_TURN_FOLDERS < int(name) < turn.id:
             shutil.rmtree(os.path.join(parent, name), ignore_errors=True)
     make_private_folder(os.path.join(folder, INPUTS_FOLDER))
-    briefing = fit_briefing(peer, build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER)))
+    if turn.is_restricted:
+        from peer.agents.briefing.restricted import build_restricted_briefing
+
+        briefing, text = build_restricted_briefing(peer, turn)
+    else:
+        briefing = build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER))
+        briefing = fit_briefing(peer, briefing)
+        if not load_agent_config(peer.home).engines:
+            write_script(folder)
+        text = format_briefing(peer, briefing, folder)
     write_private(os.path.join(folder, DATA_FILE), briefing.encode())
-    if not load_agent_config(peer.home).engines:
-        write_script(folder)
-    text = format_briefing(peer, briefing, folder)
     write_private(os.path.join(folder, BRIEFING_FILE), text.encode())

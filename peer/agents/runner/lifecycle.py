@@ -5,6 +5,7 @@
   commits together with the message that carries its final text.
 - A failure repeats the requests one at a time, and sets one aside after `MAX_FAILURES` (CAUSE-3).
   A turn that is stopped, or whose runner is unavailable, uses up no retry.
+- A restricted turn comes last, and ends its cause whatever its result (CAUSE-142).
 """
 
 from __future__ import annotations
@@ -12,19 +13,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.final_text import (
+    extract_linked_answer,
     find_reader,
     remove_own_ids,
     send_final_text,
     send_notice,
     settle_other_questions,
 )
-from peer.agents.journal.store import CANCELLATION, JournalStore
+from peer.agents.journal.store import CANCELLATION, ITEM, JournalStore
 from peer.agents.routines.reminders import set_follow_up
-from peer.agents.turns import causes, outcomes
-from peer.agents.turns.limits import find_obstacle, list_due_causes
+from peer.agents.turns import causes, linked, outcomes
+from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_causes
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
+from peer.agents.turns.store import CANCELLED, LINKED, Cause, TurnRecord, TurnResult, TurnStore
 from peer.agents.turns.succession import find_origin_ms
+from peer.home.agent_facts import get_agent_directory
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector, mask_secrets
 from peer.home.storage import state_keys, statistics
@@ -88,7 +91,9 @@ def may_begin_turn(peer: LocalPeer) -> bool:
 
 def _select_requests(peer: LocalPeer) -> list[Cause]:
     """Return the oldest due request, with the others that share its turn."""
+    linked.decline_stale_questions(peer)
     due = causes.drop_stale_causes(peer, list_due_causes(peer))
+    due.sort(key=lambda cause: cause.kind == LINKED)
     if not due or due[0].is_isolated:
         return due[:1]
     first = due[0]
@@ -173,6 +178,9 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
         turn = store.get_running_turn()
         if turn is None or turn.id != turn_id:
             return
+        if turn.is_restricted:
+            _end_restricted_turn(peer, turn, result)
+            return
         causes.collect_causes(peer)  # This includes the questions that the turn has asked.
     text = SecretDetector(peer).mask_stored(result.text)
     result = replace(result, text=remove_own_ids(peer, turn, text))
@@ -189,6 +197,32 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
     if result.error and store.get_running_turn() is not None:
         _end_failed_turn(peer, turn, result)
     report_stopped_requests(peer)
+
+
+def _end_restricted_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
+    """Queue the reply and record the end, without any effect on the agent's other work."""
+    store = peer.home[TurnStore]
+    [cause] = store.list_journal_causes(turn.journal_id)
+    error = CANCELLED if store.is_cancelled(turn.id) else result.error
+    answer = "" if error else extract_linked_answer(result.text)
+    if answer and peer.home.state.get(state_keys.AGENT_PAUSED_AT):
+        error = PAUSED_BY_USER
+    elif answer and not linked.find_answerable_question(peer, cause.subject):
+        error = linked.WITHDRAWN
+    elif answer and (
+        secret := SecretDetector(peer, [get_agent_directory(peer.home)]).find(result.text)
+    ):
+        error = f"its answer seems to contain {secret}, and was not sent"
+    answer = "" if error else answer
+    if reply_id := linked.settle_question(peer, cause, answer):
+        peer.home[JournalStore].add_entry(turn.id, ITEM, result=reply_id)
+    store.update_turn(
+        turn.id,
+        outcome="failed" if error else "done",
+        ended_at=peer.clock.wall_ms(),
+        summary="Answered." if answer else "Declined.",
+        error=one_line(mask_secrets(error, peer), MAX_ERROR_CHARS),
+    )
 
 
 def _list_requests(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:

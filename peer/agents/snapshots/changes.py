@@ -108,7 +108,7 @@ def list_file_notices(home: Home, max_paths: int) -> Iterator[FileNotice]:
 
 def find_snapshot_error(home: Home) -> str:
     """Return why the turn that ended last has no snapshots, or ""."""
-    ended = [turn for turn in home[TurnStore].list_turns(2) if turn.outcome != "running"]
+    ended = [turn for turn in home[TurnStore].list_own_turns(2) if turn.outcome != "running"]
     return load_changes(ended[0]).error if ended else ""
 
 

@@ -13,7 +13,7 @@ from peer.agents.turns import outcomes, succession
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.agents.turns.store import Cause, TurnStore
+from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.extension_points import list_hooks
@@ -38,6 +38,10 @@ def collect_causes(peer: LocalPeer) -> None:
     succession.extend_doubt(peer)
     _collect_items(peer)
     _collect_charter_change(peer)
+    if any(cause.kind == LINKED for cause in peer.home[TurnStore].list_causes("pending")):
+        from peer.agents.turns.linked import decline_stale_questions
+
+        decline_stale_questions(peer)
     for cause in list_happened_causes(peer):
         apply_event(peer, cause, "arrive")
     outcomes.settle_reordered_questions(peer)
@@ -112,6 +116,8 @@ def find_cause_message(peer: LocalPeer, cause: Cause) -> StoredMessage | None:
 def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
     """Return a cause's `kind`, `id` and `text`, and any `routine`. They quote no other peer."""
     text = cause.text.partition("\n")[0]
+    if cause.kind == LINKED:
+        text = f"question {cause.subject[:8]} from the cluster {cause.text}"
     if name := cause.routine:
         text = one_line(f"{name}: {text}", _TITLE_CHARS)
         return {"kind": cause.kind, "id": cause.subject, "text": text, "routine": name}

@@ -9,7 +9,7 @@ from contextlib import suppress
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.agents.turns.store import Cause, TurnStore
+from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.home.agent_facts import is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -23,6 +23,7 @@ from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AgentStatus
 
 PAUSED_BY_USER = "its user has paused it"
+_RESTRICTED_SHARE = 0.5
 
 
 def compute_daily_cost(peer: LocalPeer) -> int:
@@ -36,20 +37,32 @@ def _sum_delegated_cost(peer: LocalPeer, since_ms: int) -> int:
     return sum(hooks.compute_delegated_cost(peer, since_ms) for hooks in list_hooks(TurnHooks))
 
 
-def compute_remaining_budget(peer: LocalPeer) -> int:
-    """Return how much the agent may still spend today, in millionths of a dollar."""
-    remaining = load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer)
-    return max(min([remaining, *_list_charter_remainders(peer, "money")]), 0)
+def compute_remaining_budget(peer: LocalPeer, *, is_restricted: bool = False) -> int:
+    """Return how much the agent may still spend today, in millionths of a dollar.
+
+    A turn that `is_restricted` must leave a part of each budget for the agent's own work.
+    """
+    share = _RESTRICTED_SHARE if is_restricted else 1
+    remaining = int(load_agent_config(peer.home).budget_micro_usd * share) - compute_daily_cost(
+        peer
+    )
+    return max(min([remaining, *_list_charter_remainders(peer, "money", share)]), 0)
 
 
-def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
+def has_spare_budget(peer: LocalPeer) -> bool:
+    """Return whether the budgets of money and of tokens leave room for a restricted turn."""
+    tokens = _list_charter_remainders(peer, "tokens", _RESTRICTED_SHARE)
+    return min([compute_remaining_budget(peer, is_restricted=True), *tokens]) > 0
+
+
+def _list_charter_remainders(peer: LocalPeer, resource: str, share: float = 1) -> list[int]:
     """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
     remainders = []
     for budget in get_authorization(peer).policy.get_budgets(resource):
         since_ms = peer.clock.wall_ms() - budget.window_ms
         tokens, micro_usd = sum_turn_usage(peer, since_ms)
         spent = micro_usd + _sum_delegated_cost(peer, since_ms) if resource == "money" else tokens
-        remainders.append(budget.amount - spent)
+        remainders.append(int(budget.amount * share) - spent)
     return remainders
 
 
@@ -70,7 +83,7 @@ def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
 def count_remaining_turns(peer: LocalPeer) -> int:
     """Return how many more turns the agent may take today."""
     turns = peer.home[TurnStore].list_turns_since(peer.clock.wall_ms() - DAY_MS)
-    counted = sum(not turn.is_postponed for turn in turns)
+    counted = sum(not (turn.is_postponed or turn.is_restricted) for turn in turns)
     return max(load_agent_config(peer.home).max_turns - counted, 0)
 
 
@@ -153,6 +166,8 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
         is_serving = is_running or cause.state == "waiting"
         if phrase := _describe_awaited_work(cause):
             phrases.append(phrase)
+        elif cause.kind == LINKED and is_serving:
+            phrases.append("answering a linked cluster")
         elif cause.routine and is_serving:
             phrases.append(f"running its routine {cause.routine}")
         elif cause.kind == "message" and cause.parent_turn is None and is_serving:

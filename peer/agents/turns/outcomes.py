@@ -26,7 +26,7 @@ _REPLY_KINDS = (Note.kind, Answer.kind, Completion.kind)
 
 def await_outcome(peer: LocalPeer, kind: str, subject: str) -> None:
     """Let the running turn, if there is one, wait for an outcome."""
-    if turn := peer.home[TurnStore].get_running_turn():
+    if (turn := peer.home[TurnStore].get_running_turn()) and not turn.is_restricted:
         cause = Cause(kind, subject, "awaited", peer.clock.wall_ms(), depth=turn.depth)
         peer.home[TurnStore].add_cause(
             cause._replace(parent_turn=turn.id, journal_id=turn.journal_id)

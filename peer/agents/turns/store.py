@@ -23,6 +23,9 @@ CauseState = Literal[
     "dropped",  # It was cancelled or replaced, or became stale.
 ]
 HEARTBEAT = "heartbeat"  # The name of the built-in routine.
+LINKED = "linked"  # The kind of cause of a restricted turn. Its text is the asker's cluster.
+_RESTRICTED_MARK = f'"kind":"{LINKED}"'  # In `TurnRecord.causes`, whose texts escape their quotes.
+_IS_OWN_WORK = f"NOT instr(causes, '{_RESTRICTED_MARK}')"
 _UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
 
 
@@ -113,6 +116,11 @@ class TurnRecord(NamedTuple):
     sessions: str = "{}"
     is_suspended: bool = False
     changes: str = ""
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether it answers a linked cluster; see `peer.agents.turns.linked`."""
+        return _RESTRICTED_MARK in self.causes
 
 
 _SELECT_CAUSE = f"SELECT {', '.join(Cause._fields)} FROM turn_cause"
@@ -262,6 +270,16 @@ class TurnStore(Store):
         rows = self._db.read(f"{_SELECT_TURN} ORDER BY id DESC LIMIT ?", limit)
         return [TurnRecord(*row) for row in rows]
 
+    def list_own_turns(self, limit: int) -> list[TurnRecord]:
+        """Return up to `limit` turns that are not restricted, newest first."""
+        rows = self._db.read(f"{_SELECT_TURN} WHERE {_IS_OWN_WORK} ORDER BY id DESC LIMIT ?", limit)
+        return [TurnRecord(*row) for row in rows]
+
+    def list_served_clusters(self, since_ms: int) -> list[str]:
+        """Return the asker's cluster for each restricted turn that began after a wall-clock time."""
+        sql = "SELECT text FROM turn CROSS JOIN turn_cause USING (journal_id) WHERE started_at > ?"
+        return [text for (text,) in self._db.read(f"{sql} AND +kind = ?", since_ms, LINKED)]
+
     def list_turns_since(self, since_ms: int) -> list[TurnRecord]:
         """Return the turns that began after a wall-clock time, oldest first."""
         rows = self._db.read(f"{_SELECT_TURN} WHERE started_at > ? ORDER BY started_at", since_ms)
@@ -273,8 +291,10 @@ class TurnStore(Store):
         return [TurnRecord(*row) for row in self._db.read(sql, first_id, limit)]
 
     def get_last_successful_id(self) -> int:
-        """Return the id of the newest turn that has succeeded, or 0."""
-        return self._db.read_int("SELECT max(id) FROM turn WHERE outcome = 'done'")
+        """Return the id of the newest unrestricted turn that has succeeded, or 0."""
+        return self._db.read_int(
+            f"SELECT max(id) FROM turn WHERE outcome = 'done' AND {_IS_OWN_WORK}"
+        )
 
     def get_last_turn(self) -> TurnRecord | None:
         """Return the newest turn, or None."""

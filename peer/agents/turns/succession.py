@@ -89,8 +89,10 @@ def refuse_dropped_message(agent: LocalPeer, message: StoredMessage) -> None:
     queue_reply(agent, message, note)
 
 
-def queue_reply(agent: LocalPeer, message: StoredMessage, body: Body) -> None:
-    """Store an automatic reply to a message, which the next tick sends."""
+def queue_reply(agent: LocalPeer, message: StoredMessage, body: Body) -> str:
+    """Store an automatic reply to a message, which the next tick sends, and return its id."""
     head = compose_automatic(agent, body).head
     head = replace(head, re=message.id, thread=message.thread, depth=message.depth + 1)
-    agent.home.sent.add([build_item(head, body)], message.author, agent.clock.wall_ms())
+    item = build_item(head, body)
+    agent.home.sent.add([item], message.author, agent.clock.wall_ms())
+    return item.id

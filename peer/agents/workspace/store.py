@@ -56,7 +56,7 @@ def describe_proposal(row: Approval) -> ProposedChange:
 def list_current_proposals(agent: LocalPeer) -> list[ProposedChange]:
     """Return the unfinished proposals, and each outcome for three successful turns."""
     decided = list_proposals(agent, "denied", "applied")
-    turns = agent.home[TurnStore].list_turns(_SCANNED_TURNS) if decided else []
+    turns = agent.home[TurnStore].list_own_turns(_SCANNED_TURNS) if decided else []
     done_ids = [turn.id for turn in turns if turn.outcome == "done"]
     horizon = done_ids[_SHOWN_TURNS - 1] if len(done_ids) >= _SHOWN_TURNS else 0
     recent = [row for row in decided if row.details["decided_after"] >= horizon]

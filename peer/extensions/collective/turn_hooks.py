@@ -110,7 +110,9 @@ def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
 
 def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Digest | None:
     """Return the digest until the agent's first successful turn."""
-    is_new = all(turn.outcome != "done" for turn in peer.home[TurnStore].list_turns(_SCANNED_TURNS))
+    is_new = all(
+        turn.outcome != "done" for turn in peer.home[TurnStore].list_own_turns(_SCANNED_TURNS)
+    )
     if not (is_new and are_insights_shown(peer)):
         return None
     from peer.extensions.collective.mentor import build_digest

@@ -11,7 +11,7 @@ import sys
 
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.connections.results import CallPendingError
-from peer.agents.turn import Turn, load_function
+from peer.agents.turn import RestrictedTurn, Turn, load_function
 from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer
 
@@ -22,6 +22,10 @@ def call_function(reference: str) -> None:
         briefing = decode_briefing(file.read())
     with open(os.dup(1), "w", encoding="utf-8", errors="replace") as stdout:
         os.dup2(2, 1)
+        if briefing.is_restricted:
+            restricted = RestrictedTurn(briefing, sys.stdin.buffer.read().decode())
+            stdout.write(restricted.run(load_function(reference, os.getcwd())))
+            return
         with Peer.open() as peer:
             turn = Turn(peer, briefing, sys.stdin.buffer.read().decode())
             try:

@@ -130,7 +130,11 @@ def serve_turn(turn: RunningTurn) -> Iterator[str]:
     Raises:
         OSError: The server cannot listen.
     """
-    server = build_turn_server(Locator(environment=turn.variables), turn.variables[TURN_VARIABLE])
+    locator, turn_path = Locator(environment=turn.variables), turn.variables[TURN_VARIABLE]
+    if turn.is_restricted:
+        server = TurnServer(Toolbox(locator, ToolRunner(locator)), turn_path)  # It has no tool.
+    else:
+        server = build_turn_server(locator, turn_path)
     path = os.path.join(turn.folder, _RELAY_FILE)
     with relay.serve_relays(path, server.serve):
         yield path

@@ -163,7 +163,7 @@ class AgentConversation(Conversation):
         with open_agent_records(self.host, self._name) as agent:
             if agent is None:
                 return
-            self._turns = agent.home[TurnStore].list_turns(_MAX_TURNS)
+            self._turns = agent.home[TurnStore].list_own_turns(_MAX_TURNS)
             causes = agent.home[TurnStore].list_causes("pending", "waiting")
         self._open_journals = {cause.journal_id for cause in causes if cause.journal_id}
         for turn in reversed(self._turns):

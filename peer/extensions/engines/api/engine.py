@@ -129,5 +129,7 @@ def _describe_launch(launch: Launch, own_variables: Mapping[str, str]) -> dict[s
 
 def _select_tools(turn: EngineRequest) -> list[str]:
     """Return the file and shell tools that the task's rights and the owner's settings allow."""
+    if not turn.has_tools:
+        return []
     granted = [tool for rule, tool in _GRANTED_TOOLS.items() if rule in turn.tools]
     return [*_READ_TOOLS, *(tool for tool in granted if tool != "shell" or turn.has_shell)]

@@ -60,6 +60,8 @@ class EngineRequest:
         has_hooks: Whether the worker answers events with a `hook_input`.
         is_task: False for an agent's turn. The request has all instructions, so the program must
             load none; its final text is the answer; and its session must stay out of the user's.
+        has_tools: False if the model must only answer. A program that keeps some file tools all
+            the same finds an empty sandbox.
     """
 
     prompt: str
@@ -91,11 +93,12 @@ class EngineRequest:
     may_use_personal_files: bool = False
     has_hooks: bool = False
     is_task: bool = True
+    has_tools: bool = True
 
     @property
     def has_shell(self) -> bool:
         """Whether the agent may run commands."""
-        return self.sandbox_mode != "no-shell"
+        return self.has_tools and self.sandbox_mode != "no-shell"
 
     @property
     def forbids_unlisted_commands(self) -> bool:

@@ -223,6 +223,47 @@ def open_sandbox(
         )
 
 
+@contextmanager
+def open_bare_sandbox(
+    peer: LocalPeer,
+    directory: str,
+    inputs: str,
+    programs: Sequence[str],
+    additions: SandboxAdditions,
+) -> Iterator[Sandbox]:
+    """Like `open_sandbox`, but without registries, mirrors and the grants in the settings.
+
+    It can only start programs. Of `additions`, only `hosts` and `private` apply.
+    """
+    tools = toolchains.find_toolchains(os.environ)
+    paths = _list_program_paths(tools.paths, programs, NO_ADDITIONS)
+    readable, hidden = _select_readable_paths(peer, paths, additions.private, is_bare=True)
+    environment = {**allowed_environment(os.environ, ()), **tools.variables}
+    inputs = os.path.realpath(inputs)
+    prefix = f"{SANDBOX_FOLDER_PREFIX}turn-"
+    with open_temporary_directory(prefix, _locate_temporary_root()) as root, ExitStack() as relays:
+        scratch, control = os.path.join(root, "t"), os.path.join(root, "s")
+        os.mkdir(scratch)
+        os.mkdir(control)
+        environment |= protect_kernel_settings(os.path.join(root, "b"), environment["PATH"])
+        startup = build_startup_script(
+            {}, {}, (), Mirrors({}, []), list_direct_hosts(additions.hosts)
+        )
+        yield Sandbox(
+            directory=directory,
+            scratch=scratch,
+            control=control,
+            writable=(directory, scratch),
+            write_protected=(inputs,),
+            readable=(*readable, inputs, control),
+            hidden=tuple(hidden),
+            hosts=additions.hosts,
+            environment=environment | {"HOME": scratch, "TMPDIR": scratch},
+            startup=build_link_script(readable) + startup,
+            forward_port=cache(partial(_forward_port, relays, control)),
+        )
+
+
 def _forward_port(relays: ExitStack, control: str, port: int) -> None:
     relays.enter_context(relay_port(locate_socket(control, port), "localhost", port))
 
@@ -280,14 +321,19 @@ def _list_program_paths(
 
 
 def _select_readable_paths(
-    peer: LocalPeer, tool_paths: Sequence[str], private_paths: Sequence[str] = ()
+    peer: LocalPeer,
+    tool_paths: Sequence[str],
+    private_paths: Sequence[str] = (),
+    *,
+    is_bare: bool = False,
 ) -> tuple[list[str], list[str]]:
     """Return the readable paths, and the private paths inside them that must be hidden again."""
     peer_paths = [*_peer_paths(peer), *_resolve_existing(private_paths)]
     secret_paths = [*peer_paths, *_credential_paths(peer)]
     user_home = os.path.realpath(os.path.expanduser("~"))
     system = toolchains.system_directories()
-    configured = [path for path in _list_configured_paths(peer) if not _is_below(path, peer_paths)]
+    granted = [] if is_bare else _list_configured_paths(peer)
+    configured = [path for path in granted if not _is_below(path, peer_paths)]
     derived = [
         path
         for path in tool_paths

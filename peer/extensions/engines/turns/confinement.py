@@ -15,10 +15,11 @@ from peer.extensions.engines.sandbox.policy import (
     Sandbox,
     SandboxAdditions,
     list_private_paths,
+    open_bare_sandbox,
     open_sandbox,
 )
 from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
+from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.extensions.engines.turns.engine_options import (
     parse_engine,
 )
@@ -94,6 +95,27 @@ def open_turn_sandbox(
             write_protected=(*sandbox.write_protected, *protection.read_only),
             hidden=tuple(dict.fromkeys([*sandbox.hidden, *list_private_files(turn)])),
         )
+
+
+@contextmanager
+def open_restricted_sandbox(turn: RunningTurn, engine: str) -> Iterator[Sandbox | None]:
+    """Like `open_turn_sandbox`, for an engine that answers a linked cluster."""
+    if turn.config.is_unconfined:
+        yield None
+        return
+    settings = turn.host.settings
+    own = load_agent_config(turn.peer.home)
+    # Only this setting names the model of a user's own engine. The other engines add theirs.
+    is_custom = engine in (*settings[CUSTOM_ENGINES], *settings[ACP_AGENTS])
+    additions = SandboxAdditions(
+        hosts=tuple(settings[WORK].hosts.split()) if is_custom else (),
+        private=(own.directory, *own.read_folders, *_list_other_directories(turn)),
+    )
+    command = get_engine(turn.host, engine).arguments[:2]
+    programs = [word for word in command if os.path.isabs(word) and os.path.isfile(word)]
+    directory = turn.config.directory
+    with open_bare_sandbox(turn.host, directory, turn.inputs, programs, additions) as sandbox:
+        yield sandbox
 
 
 def _list_other_directories(turn: RunningTurn) -> Iterator[str]:

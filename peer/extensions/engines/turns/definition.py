@@ -17,7 +17,10 @@ from peer.extensions.engines.settings import WORK, check_host_names
 from peer.extensions.engines.turns.engine_options import (
     check_engines,
     choose_default_engine,
+    find_answer_problem,
+    find_engine_problem,
     list_login_warnings,
+    parse_engine,
 )
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
@@ -172,6 +175,9 @@ class EngineDefinitionHooks(DefinitionHooks):
         """Yield the problems with the logins of new engines, and with the ports of servers."""
         if request.changes(config, "engine", "engines"):
             yield from list_login_warnings(request.host, config)
+        for candidate in map(parse_engine, config.engines if config.answer_linked else ()):
+            if not find_engine_problem(request.host, candidate.engine):
+                yield from filter(None, [find_answer_problem(request.host, config, candidate)])
         for connection in config.connections if config.has_sandbox else ():
             for host, port in map(split_grant, connection.hosts):
                 if port and not can_relay(host, port):

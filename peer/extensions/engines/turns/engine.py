@@ -30,7 +30,11 @@ from peer.extensions.engines.selection.status import (
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns import confinement
-from peer.extensions.engines.turns.engine_options import find_engine_problem, parse_engine
+from peer.extensions.engines.turns.engine_options import (
+    find_answer_problem,
+    find_engine_problem,
+    parse_engine,
+)
 from peer.extensions.engines.turns.protection import (
     Protection,
     protect_directory,
@@ -38,11 +42,14 @@ from peer.extensions.engines.turns.protection import (
 )
 from peer.extensions.engines.turns.turn_run import TurnPrompt, TurnRun
 from peer.extensions.engines.turns.workspace import Workspace
+from peer.home.agent_facts import get_agent_directory
 from peer.home.environment import load_account, override_environment
+from peer.home.secrets import SecretDetector
 from peer.home.text import one_line
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
+_RESTRICTED_NOTICE = "# This turn\nYou answer an outsider, without your directory and your tools."
 _MAX_CAUSE_CHARS = 200  # The fix must survive when a turn's error is shortened.
 
 
@@ -57,24 +64,27 @@ def run_engines(turn: RunningTurn) -> TurnResult:
     folder = turn.peer.folder
     assert folder is not None
     restore_directory(folder)
-    if os.path.realpath(config.directory) != config.directory:
+    directory = get_agent_directory(turn.peer.home) if turn.is_restricted else config.directory
+    if os.path.realpath(directory) != directory:
         command = f"peer agent add {turn.peer.name} DIR"
-        return _postpone(
-            f"{config.directory} now leads through a link; confirm it with `{command}`"
-        )
+        return _postpone(f"{directory} now leads through a link; confirm it with `{command}`")
     # The programs that run outside the sandbox must not find one that the agent has written.
     search_path = [
         entry
         for entry in os.environ.get("PATH", "").split(os.pathsep)
         if not has_prefix(
-            os.path.realpath(os.path.join(config.directory, entry)), [config.directory]
+            os.path.realpath(os.path.join(config.directory, entry)), [config.directory, directory]
         )
     ]
     with override_environment({"PATH": os.pathsep.join(search_path)}), ExitStack() as stack:
         if not _may_defer_probe(turn) and (problem := _describe_sandbox_problem(turn)):
             return _postpone(problem)
-        workspace = Workspace(config.directory)
+        workspace = Workspace(directory)
         protection = Protection()
+        if turn.is_restricted:
+            rules = "\n\n".join([*workspace.format_public_instructions(), _RESTRICTED_NOTICE])
+            rules = SecretDetector(turn.peer, [directory]).mask(rules)
+            return _EngineChain(turn, protection, TurnPrompt(rules, turn.read_briefing())).run()
         if not config.is_unconfined:
             sources = [*workspace.sources, *confinement.list_program_files(turn)]
             sources += confinement.list_private_files(turn)
@@ -165,7 +175,7 @@ class _EngineChain:
     def _try_engines(self) -> Iterator[TurnResult]:
         host = self._turn.host
         candidates = list(map(parse_engine, self._turn.config.engines))
-        obstacles = {candidate: self._find_obstacle(candidate.engine) for candidate in candidates}
+        obstacles = {candidate: self._find_obstacle(candidate) for candidate in candidates}
         cooldowns = {candidate: get_cooldown(host, *candidate) for candidate in candidates}
         has_choice = any(not (obstacles[entry] or cooldowns[entry]) for entry in candidates)
         for candidate in candidates:
@@ -178,9 +188,11 @@ class _EngineChain:
             else:
                 yield self._turn.check_interrupt() or self._run_engine(candidate)
 
-    def _find_obstacle(self, name: str) -> TurnResult | None:
-        host = self._turn.host
+    def _find_obstacle(self, candidate: Candidate) -> TurnResult | None:
+        turn, host, name = self._turn, self._turn.host, candidate.engine
         if problem := find_engine_problem(host, name):
+            return _postpone(problem)
+        if turn.is_restricted and (problem := find_answer_problem(host, turn.config, candidate)):
             return _postpone(problem)
         if reserve := get_reserve_pause(host, name):
             return _postpone(reserve[1], reserve[0])
@@ -218,6 +230,8 @@ class _EngineChain:
         turn = self._turn
         if problem := _describe_sandbox_problem(turn):
             raise UsageError(problem)
+        if turn.is_restricted:
+            return stack.enter_context(confinement.open_restricted_sandbox(turn, name))
         command = get_engine(turn.host, name).arguments[:2]
         return stack.enter_context(confinement.open_turn_sandbox(turn, self._protection, command))
 
@@ -226,6 +240,8 @@ class _EngineChain:
     ) -> TurnResult:
         """Pause an engine whose error is not the turn's fault, and return the turn's result."""
         name = candidate.engine
+        if self._turn.is_restricted:  # An outsider's question must not pause the engine.
+            return _postpone(f"{name} failed: {event.error}")
         until_ms = pause_engine(self._turn.host, candidate, engine, event, is_trusted=False)
         if until_ms is None:
             return TurnResult(error=f"{name} failed: {event.error}")

@@ -8,7 +8,11 @@ from peer.agents.definition.config import AgentConfig
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, lacks_login
-from peer.extensions.engines.selection.login_exposure import exposes_login
+from peer.extensions.engines.selection.login_exposure import (
+    exposes_login,
+    find_login_refusal,
+    format_opt_in,
+)
 from peer.extensions.engines.selection.ranking import (
     is_model_name,
     list_offered_engines,
@@ -88,3 +92,15 @@ def choose_default_engine(host: LocalPeer) -> str:
         )
     model = next((entry.model for entry in preferred if entry.engine == usable[0]), "")
     return f"{usable[0]}:{model}" if model else usable[0]
+
+
+def find_answer_problem(host: LocalPeer, config: AgentConfig, candidate: Candidate) -> str:
+    """Return why an engine must not answer linked clusters, with the fix, or ""."""
+    if config.is_unconfined or not find_login_refusal(
+        host, *candidate, is_own_task=False, is_confined=True
+    ):
+        return ""
+    return (
+        f"{candidate.engine} answers no linked cluster, because an asker could obtain its login; "
+        f"to accept that, run `{format_opt_in(host, [candidate.engine])}`"
+    )

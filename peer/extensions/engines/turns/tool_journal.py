@@ -28,6 +28,8 @@ class ToolJournal:
 
     def add_step(self, step: TranscriptEntry, session: str) -> None:
         """Record the start or the result of a call in a conversation, and ignore other steps."""
+        if self._turn.is_restricted:  # The journal is a part of the agent's memory.
+            return
         home = self._turn.peer.home
         if step.kind in ("result", "error") and self._turn.gateway is not None:
             self._turn.gateway.record_result(session, step.text)

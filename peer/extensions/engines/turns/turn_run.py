@@ -106,7 +106,9 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._prompt = prompt
         self._open_sandbox = open_sandbox
         self._sandbox: Sandbox | None = None
-        self._budget_micro_usd = compute_remaining_budget(turn.peer)
+        self._budget_micro_usd = compute_remaining_budget(
+            turn.peer, is_restricted=turn.is_restricted
+        )
         self._cleanup = ExitStack()
         self._server_address = ""
         self._interruption: TurnResult | None = None
@@ -197,6 +199,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
         # A program fetches pages from outside the sandbox, past the list of hosts.
         tools = [tool for tool in host.settings[WORK].tools.split() if "WebFetch" not in tool]
+        tools = [] if turn.is_restricted else tools
         return EngineRequest(
             prompt=prompt,
             instructions=self._prompt.instructions if self.engine.has_system_prompt() else "",
@@ -217,6 +220,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             record_prefix=locate_group_records(turn.peer.folder, turn.variables[TURN_VARIABLE]),
             is_trusted=False,
             is_task=False,
+            has_tools=not turn.is_restricted,
             sandbox_mode="off" if turn.config.is_unconfined else "on",
             defers_sandbox=sandbox is None and not turn.config.is_unconfined,
             sandbox=sandbox,

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePath
 
 from peer.agents.definition.directory import (
+    ANSWER_INSTRUCTIONS,
     CHECKLIST_FILE,
     INSTRUCTION_FILES,
     MAIN_NOTES,
@@ -119,6 +120,16 @@ class Workspace:
             lines = (f"{_format_path(path)}: {text}" for path, text in self.skills.items())
             listing = quote_request("\n".join(lines))
             yield f"# Your skills; read a skill's file before you use it\n{listing}"
+
+    def format_public_instructions(self) -> Iterator[str]:
+        """Yield the instructions for answers to linked clusters: no goals, skills or imports.
+
+        An import or a link can lead to the agent's notes or to the owner's data.
+        """
+        names = (*ANSWER_INSTRUCTIONS, *list_equipment_paths("rules"))
+        for path, text in self.instructions.items():
+            if any(map(PurePath(self.resolve(path)).is_relative_to, names)):
+                yield f"# Instructions from your owner\n{quote_request(text)}"
 
     def format_notes(self) -> Iterator[str]:
         """Yield the sections with the agent's notes, and with the names of its other Markdown."""

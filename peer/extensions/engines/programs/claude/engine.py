@@ -328,6 +328,8 @@ def _select_restricted_tools(turn: EngineRequest) -> list[str]:
 
     WebFetch is never among them: it runs outside the sandbox and could reach local services.
     """
+    if not turn.has_tools:
+        return []
     permitted = {"Edit", "Write"}
     if turn.has_shell:
         permitted.add("Bash")

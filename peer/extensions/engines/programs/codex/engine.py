@@ -107,6 +107,7 @@ class CodexEngine(Engine):
                 self._home = environment["CODEX_HOME"]
             else:
                 options.append("--ignore-user-config")
+                options += [] if turn.has_tools else ["--ephemeral"]
         self._rollout = Rollout(self._home, turn.session, resumed=True) if turn.resumed else None
         arguments = ["resume", *options, turn.session] if turn.resumed else options
         command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
@@ -243,7 +244,9 @@ def _confinement_settings(turn: EngineRequest) -> Json:
         f"shell_environment_policy.set.{name}": value
         for name, value in turn.server_environment.items()
     }
-    if turn.sandbox_mode == "off":
+    if not turn.has_tools:
+        settings["sandbox_mode"] = "read-only"
+    elif turn.sandbox_mode == "off":
         settings["sandbox_mode"] = "danger-full-access"
     else:
         # Our sandbox is missing, but Codex brings a weaker one of its own.

@@ -190,6 +190,8 @@ def _build_config(login: OpencodeLogin) -> Json:
 
 def _build_rules(turn: EngineRequest) -> dict[str, str]:
     """Return opencode's permission rules. A tool that is always denied is not offered."""
+    if not turn.has_tools:
+        return {"*": "deny"}
     rules = {"question": "deny"}  # The task has its own tool for questions.
     if turn.sandbox is not None:
         rules |= {"external_directory": "allow", "read": "allow", "websearch": "deny"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,7 +10,12 @@ import click
 
 from peer.agents.definition.config import dump_agent_config
 from peer.agents.definition.connections import describe_missing_secret, list_moved_secrets
-from peer.agents.definition.description import describe_grants, describe_routines, list_risks
+from peer.agents.definition.description import (
+    UNCONFINED_ANSWERS,
+    describe_grants,
+    describe_routines,
+    list_risks,
+)
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_removal
@@ -30,7 +36,10 @@ from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.agents import AddedAgent, add_agent, remove_agent
 from peer.interfaces.parameters import parse_name
+from peer.platform.terminal import is_terminal
 from peer.service.tick.receiving import fetch_presence
+from soma_protocol.errors import HumanNeededError
+from soma_protocol.records import replace
 
 
 @group.command(
@@ -67,6 +76,20 @@ from peer.service.tick.receiving import fetch_presence
     default=None,
     help="Show it linked clusters' insights  [default: only in the sandbox]",
 )
+@click.option(
+    "--answer-linked",
+    type=int,
+    metavar="N",
+    help="Daily turns to answer linked clusters  [default: 0]",
+)
+@click.option(
+    "--answer-file",
+    "answer_files",
+    multiple=True,
+    metavar="FILE",
+    help="Show those turns a text file of DIR; repeatable, or `none`",
+)
+@click.option("--answer-unconfined", is_flag=True, help="Confirm those turns without a sandbox")
 @click.option("--import-mcp", is_flag=True, help="Add the servers of DIR/.mcp.json to agent.toml")
 @YES_OPTION
 @passphrase_option
@@ -76,6 +99,7 @@ def add_command(
     name: str,
     directory: str | None,
     import_mcp: bool,
+    answer_unconfined: bool,
     yes: bool,
     passphrase_file: str | None,
     **given: Any,
@@ -97,6 +121,8 @@ def add_command(
     if imported.chosen:
         tables = {server.name: server.table for server in imported.chosen}
         plan = plan_agent(host, name, directory, options | {"connections": tables})
+    if plan.config.needs_answer_confirmation:
+        plan = _confirm_unconfined_answers(plan, is_confirmed=answer_unconfined, yes=yes)
     if plan.config != plan.previous or not plan.is_admitted:
         changes = _describe_plan(host, plan)
         risks = [*imported.list_risks(), *_list_plan_risks(plan)]
@@ -118,6 +144,7 @@ def add_command(
         "name": name,
         "host": host.name,
         "reads_linked_insights": plan.config.reads_linked_insights,
+        "answers_linked": plan.config.answers_linked,
         "changed": plan.config != plan.previous or not plan.is_admitted,
         "missing_secrets": missing_keys,
         "omissions": omissions,
@@ -182,6 +209,20 @@ def remove_command(
     if machines := ", ".join(removal.copy_machines):
         lines.append(f"any copy on {machines} stays until you repeat this command there")
     output.print_committed(invocation, value, lambda: lines)
+
+
+def _confirm_unconfined_answers(plan: AgentPlan, *, is_confirmed: bool, yes: bool) -> AgentPlan:
+    """Return the plan with its runner confirmed, for which `--yes` is not enough (CAUSE-143)."""
+    if not is_confirmed:
+        if yes or not is_terminal(sys.stdin):
+            raise HumanNeededError(
+                f"nothing was changed, because {UNCONFINED_ANSWERS}",
+                "accept that with --answer-unconfined, or give --answer-linked 0",
+            )
+        change = f"let {plan.name} answer linked clusters without a sandbox"
+        confirm_changes([change], [UNCONFINED_ANSWERS], yes=False, default=False, width=80)
+    config = replace(plan.config, confirmed_runner=plan.config.runner)
+    return replace(plan, definition=replace(plan.definition, config=config))
 
 
 def _describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
