@@ -447,6 +447,12 @@ def _validate_group(scenario: Scenario, index: int, group: AgentGroup) -> None:
     for key, value in (("count", group.count), ("max_turns", group.max_turns)):
         with locate_errors("agents", index, key):
             _require(value is None or value > 0, f"{value} is too small", "use at least 1")
+    with locate_errors("agents", index, "answer_linked"):
+        _require(group.answer_linked >= 0, "it is negative", "give the daily turns, or 0")
+        _require(group.export or not group.answer_linked, "it needs `export`", "set that too")
+    with locate_errors("agents", index, "answer_files"):
+        has_files = isinstance(group.function, str) or not group.answer_files
+        _require(has_files, "the agents have no files", "give the function as FILE:FUNCTION")
     with locate_errors("agents", index, "role"):
         _check_line(group.role)
     with locate_errors("agents", index, "every"):

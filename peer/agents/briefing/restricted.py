@@ -45,7 +45,7 @@ should not say, write only {UNKNOWN}."""
 
 
 def build_restricted_briefing(peer: LocalPeer, turn: TurnRecord) -> tuple[TurnBriefing, str]:
-    """Return the briefing of a restricted turn, and its text with the files that the owner names."""
+    """Return the briefing of a restricted turn, and its text with the named files."""
     [cause] = map(TurnCause.from_row, json.loads(turn.causes))
     question = peer.home.messages.get(cause.id)
     text = truncate(get_text(question), MAX_QUESTION_CHARS)

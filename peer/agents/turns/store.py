@@ -276,7 +276,7 @@ class TurnStore(Store):
         return [TurnRecord(*row) for row in rows]
 
     def list_served_clusters(self, since_ms: int) -> list[str]:
-        """Return the asker's cluster for each restricted turn that began after a wall-clock time."""
+        """Return the asker's cluster for each restricted turn since a wall-clock time."""
         sql = "SELECT text FROM turn CROSS JOIN turn_cause USING (journal_id) WHERE started_at > ?"
         return [text for (text,) in self._db.read(f"{sql} AND +kind = ?", since_ms, LINKED)]
 

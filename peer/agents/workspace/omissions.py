@@ -16,6 +16,7 @@ from peer.agents.definition.directory import (
     CHECKLIST_FILE,
     MAX_CHECKLIST_BYTES,
     list_entries,
+    read_answer_file,
     read_beginning,
     read_checklist,
 )
@@ -50,6 +51,7 @@ def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omis
     for hooks in list_hooks(WorkspaceHooks) if config.engines else ():
         omissions += hooks.list_omissions(config, with_minor=with_minor)
     omissions += _check_checklist(config)
+    omissions += _check_answer_files(config)
     # A command may be the framework itself, which then uses its own files.
     omissions += (
         job._replace(is_minor=True) if not config.engines else job for job in _list_jobs(config)
@@ -57,6 +59,14 @@ def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omis
     omissions += _list_framework_files(config.directory) if config.engines else ()
     kept = [omission for omission in omissions if with_minor or not omission.is_minor]
     return sorted(kept, key=lambda omission: omission.is_minor)
+
+
+def _check_answer_files(config: AgentConfig) -> Iterator[Omission]:
+    for name in config.answer_files if config.answer_linked else ():
+        try:
+            read_answer_file(config.directory, name)
+        except (OSError, UsageError) as error:
+            yield Omission(name, "is left out of answers to linked clusters", str(error))
 
 
 def _check_checklist(config: AgentConfig) -> Iterator[Omission]:

@@ -247,7 +247,7 @@ def open_bare_sandbox(
         os.mkdir(control)
         environment |= protect_kernel_settings(os.path.join(root, "b"), environment["PATH"])
         startup = build_startup_script(
-            {}, {}, (), Mirrors({}, []), list_direct_hosts(additions.hosts)
+            {}, {}, tools.linked_paths, Mirrors({}, []), list_direct_hosts(additions.hosts)
         )
         yield Sandbox(
             directory=directory,
