@@ -18,6 +18,8 @@ BAD_HALF_LIFE_DAYS = 120.0
 LOWER_BOUND_QUANTILE = 0.05
 MIN_SHARED_CREDIT = 0.25  # The least credit for a correct stance that others shared.
 MAX_REPORT_WEIGHT = 2.0  # The most that another peer's opinions on one author weigh in total.
+DISCREDITED_SCORE = 0.2  # Three bad experiences and no good one.
+RANK_OFFSET = 2.0  # The best author's match thus ranks at most 1.5 times as high as the worst's.
 _MAX_FRACTION_TERMS = 2_000
 _PRECISION = 1e-12
 _TINY = 1e-300
@@ -51,6 +53,11 @@ class Reputation:
         return (self.good + 1) / (self.good + self.bad + 2)
 
     @property
+    def rank_factor(self) -> float:
+        """The factor by which the relevance of the peer's insights is multiplied."""
+        return RANK_OFFSET + self.expectation
+
+    @property
     def lower_bound(self) -> float:
         """A pessimistic reputation score: the 5 % quantile of the Beta distribution."""
         return beta_quantile(LOWER_BOUND_QUANTILE, self.good + 1, self.bad + 1)
@@ -68,10 +75,10 @@ def compute_reputation(experiences: Iterable[Experience]) -> Reputation:
 def is_discredited(reputation: Reputation) -> bool:
     """Return whether an author's record is so bad that its insights are not to be relied on.
 
-    The bad evidence must exceed half of the good evidence by more than any one other peer can
-    contribute, so a single hostile member cannot discredit an author.
+    The score is rounded as it is shown, or the first day's fading would undo the verdict. One other
+    peer's reports (`MAX_REPORT_WEIGHT`) can lower it only to 0.25.
     """
-    return reputation.bad - reputation.good / 2 > MAX_REPORT_WEIGHT + 1e-6
+    return round(reputation.expectation, 2) <= DISCREDITED_SCORE
 
 
 def score_stances(stances: Mapping[str, bool], judgement: Experience) -> dict[str, Experience]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.knowledge.reputation import linked
 from peer.knowledge.reputation.scores import ReputationScorer
+from soma_protocol.reputation import Reputation
 from tests.support.gossip_week import GossipWeek
 
 pytestmark = pytest.mark.slow
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", range(1, 11))
 def test_needed_facts_arrive_and_lies_do_not_on_the_last_day(seed: int) -> None:
-    """TRUST-5, TRUST-6."""
+    """TRUST-5, RECALL-101."""
     last_day = GossipWeek(seed).run()[-1]
     assert last_day.is_success, last_day
 
@@ -24,9 +24,7 @@ def test_week_fails_without_gossip() -> None:
 
 
 def test_week_fails_without_reputation(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every linked author counts as established, whatever its ratings."""
-    monkeypatch.setattr(linked, "ESTABLISHED_SCORE", 0)
-    monkeypatch.setattr(linked, "STREAK_DAYS", 0)
+    monkeypatch.setattr(ReputationScorer, "get_reputation", lambda *_: Reputation())
     monkeypatch.setattr(ReputationScorer, "is_discredited", lambda *_: False)
     last_day = GossipWeek(1).run()[-1]
     assert not last_day.is_success, last_day

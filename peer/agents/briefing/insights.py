@@ -1,13 +1,13 @@
 """Select the insights of a turn's briefing.
 
 The insights that match the turn's subjects come first, and then those that are new since the last
-successful turn. In both groups the team's own precede those of linked clusters, which
-`peer.knowledge.insights.trust.LinkedFilter` admits.
+successful turn. The reserved matches lead, so that strangers cannot use up the bytes (RECALL-102).
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain, zip_longest
 
 from peer.agents.briefing.models import TurnInsight
 from peer.agents.turns.hooks import are_insights_shown
@@ -16,15 +16,15 @@ from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.insights import relevance
-from peer.knowledge.insights.relevance import build_scope
-from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input
-from peer.knowledge.insights.visibility import build_owner_beliefs, filter_readable, is_external
+from peer.knowledge.insights.ranking import normalise_text
+from peer.knowledge.insights.search import InsightSearch, select_matches
+from peer.knowledge.insights.trust import record_linked_input
+from peer.knowledge.insights.visibility import is_external
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10
-MAX_MATCHES = 3  # For each subject, from the team and again from linked clusters.
 MAX_NEW_LINKED = 3  # Linked insights that match no subject.
 _MAX_TEXT_CHARS = 800
 _ORIGIN_BYTES = 40  # The share of the id and the author in an insight's line.
@@ -53,7 +53,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
             author = node.format_author(peer.short_name(node.author))
             score = None
             if is_external(peer, node.author):
-                score = round(finder.linked.authors.get_score(node.author), 2)
+                score = round(finder.beliefs.get_reputation(node.author).expectation, 2)
             rows.append(
                 TurnInsight(
                     id=node.id,
@@ -70,77 +70,57 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     return rows, len(nodes) - len(rows) + further_count
 
 
-def _interleave(rankings: Sequence[Sequence[KnowledgeNode]]) -> list[KnowledgeNode]:
-    """Return the best match of each ranking, then the second best, up to `MAX_MATCHES`."""
-    return [nodes[rank] for rank in range(MAX_MATCHES) for nodes in rankings if rank < len(nodes)]
-
-
 class _InsightFinder:
     """Lists the current insights that an agent may be shown, best first."""
 
     def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
-        self._scope = build_scope(peer, None)
-        self._beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
-        self.linked = LinkedFilter(peer)
+        self._search = InsightSearch(peer)
+        self.beliefs = self._search.beliefs
 
     def list_candidates(self, subjects: Sequence[str]) -> tuple[list[KnowledgeNode], int]:
         """Return the insights for a briefing, and the number of further new linked ones."""
-        self._peer.home[KnowledgeIndex].update(self._peer.progress)
-        subjects = [*filter(None, subjects)][:MAX_SUBJECTS]
-        matches = _interleave([self._match_team(subject) for subject in subjects])
-        linked_matches = self._match_linked(subjects)
-        new_linked, further_count = self._list_new_linked({node.id for node in linked_matches})
-        candidates = [*matches, *linked_matches, *self._list_new_team(), *new_linked]
-        return [*{node.id: node for node in candidates}.values()], further_count
-
-    def _match_team(self, subject: str) -> list[KnowledgeNode]:
-        insights = relevance.find_relevant_insights(
-            self._peer, subject, self._scope, limit=MAX_MATCHES, semantic=False
+        peer = self._peer
+        peer.home[KnowledgeIndex].update(peer.progress)
+        rankings = [*map(self._search.rank, [*filter(None, subjects)][:MAX_SUBJECTS])]
+        hits = [*filter(None, chain(*zip_longest(*map(select_matches, rankings))))]
+        hits.sort(key=lambda hit: not hit.is_reserved)
+        nodes = [self._apply_correction(hit.node) for hit in hits]
+        # Being new brings back neither an outranked match nor a copy.
+        outranked = [hit.node for hit in chain(*rankings) if hit.outranked_by]
+        texts = {normalise_text(node.text) for node in (*nodes, *outranked)}
+        team, linked = (
+            [node for node in group if normalise_text(node.text) not in texts]
+            for group in (self._list_new_team(), self._list_new_linked())
         )
-        return [(insight.correction or insight).node for insight in insights]
+        nodes += [*team, *linked[:MAX_NEW_LINKED]]
+        return [*{node.id: node for node in nodes}.values()], len(linked[MAX_NEW_LINKED:])
+
+    def _apply_correction(self, node: KnowledgeNode) -> KnowledgeNode:
+        """Return a teammate's undisputed correction of an insight, or else the insight."""
+        if not self._peer.home.nodes.get_incoming_links([node.id], ("supersedes",)):
+            return node
+        usable = relevance.select_usable_insights(self._peer, [node], self._search.scope, (), list)
+        return next((entry.correction.node for entry in usable if entry.correction), node)
 
     def _list_new_team(self) -> list[KnowledgeNode]:
-        nodes = self._list_new(relevance.build_filter(self._peer, self._scope))
-        return filter_trustworthy(self._peer, nodes)
+        node_filter = relevance.build_filter(self._peer, self._search.scope)
+        return self._list_new(node_filter, is_linked=False)
 
-    def _match_linked(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
-        # Each group has its own search, so that a flood from one displaces nothing of another.
-        rankings = []
-        for backers in self.linked.list_backer_groups():
-            for subject in subjects:
-                nodes = relevance.match_backed_nodes(self._peer, subject, self._scope, backers)
-                rankings.append(self.linked.filter(self._keep_current(nodes)))
-        return self.linked.limit_probation(_interleave(rankings))
+    def _list_new_linked(self) -> list[KnowledgeNode]:
+        """Return the new linked insights, those of the best authors first."""
+        node_filter = relevance.build_current_filter(self._peer, self._search.scope)
+        nodes = self._list_new(node_filter, is_linked=True)
+        return sorted(nodes, key=lambda node: -self.beliefs.get_reputation(node.author).expectation)
 
-    def _list_new_linked(self, shown_ids: set[str]) -> tuple[list[KnowledgeNode], int]:
-        """Return a few new linked insights, and the number of further ones."""
-        groups = [
-            self._list_new(relevance.build_backed_filter(self._peer, self._scope, backers))
-            for backers in self.linked.list_backer_groups()
-        ]
-        nodes = self.linked.filter(
-            node for group in groups for node in group if node.id not in shown_ids
-        )
-        nodes = self.linked.limit_probation(nodes)
-        # One place goes to an author on probation, which could otherwise never earn trust.
-        trials = [node for node in nodes if node.author in self.linked.authors.on_probation]
-        others = [node for node in nodes if node not in trials]
-        ordered = [*others[: MAX_NEW_LINKED - 1], *trials, *others[MAX_NEW_LINKED - 1 :]]
-        return ordered[:MAX_NEW_LINKED], len(ordered[MAX_NEW_LINKED:])
-
-    def _list_new(self, node_filter: NodeFilter) -> list[KnowledgeNode]:
+    def _list_new(self, node_filter: NodeFilter, *, is_linked: bool) -> list[KnowledgeNode]:
         """Return other peers' insights since the last successful turn, newest first."""
-        home = self._peer.home
-        cursor = home.state.get(state_keys.TURN_INSIGHT_CURSOR)
-        row_ids = home[KnowledgeIndex].list_newest(node_filter, _SCANNED_INSIGHTS)
-        nodes = home.nodes.get_by_row_ids([row_id for row_id in row_ids if row_id > cursor])
-        newest_first = sorted(nodes.values(), key=lambda node: -node.row_id)
-        return self._keep_current(
-            [node for node in newest_first if node.author != self._peer.address]
+        peer = self._peer
+        node_filter.restrict_to_new(peer.home.state.get(state_keys.TURN_INSIGHT_CURSOR))
+        row_ids = peer.home[KnowledgeIndex].list_newest(node_filter, _SCANNED_INSIGHTS)
+        nodes = peer.home.nodes.get_by_row_ids(row_ids).values()
+        return self.beliefs.select_visible(
+            node
+            for node in sorted(nodes, key=lambda node: -node.row_id)
+            if node.author != peer.address and is_external(peer, node.author) == is_linked
         )
-
-    def _keep_current(self, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
-        visible = filter_readable(self._peer, self._beliefs.select_visible(nodes))
-        beliefs = self._beliefs.compute_beliefs(visible, credible_only=True)
-        return [node for node in visible if beliefs[node.id].state == "current"]

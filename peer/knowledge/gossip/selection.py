@@ -371,7 +371,7 @@ class Appraiser:
             best = max(evidence.get_author_reputation(bridge).expectation for bridge in bridges)
             expectation = min(expectation, best)
         overall = min(
-            self._beliefs.get_reputation(author).expectation,
+            evidence.get_first_hand_reputation(author).expectation,
             evidence.get_reputation(author).expectation,
         )
         disputes = [edge for edge in edges if edge.link in _OPPOSING_EDGES]

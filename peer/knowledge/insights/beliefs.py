@@ -28,23 +28,38 @@ RATED_KINDS = (Insight.kind, Answer.kind)
 ID_CHARS = 8  # The part of an insight's id that prompts show.
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
 ANNOUNCEMENT_ACTIVE_DAYS = 30
+_UNKNOWN = Reputation()
 
 VisibilityFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
 
 
 @record
 class SearchHit:
-    """A knowledge item that matches a search, scored by relevance and certainty.
+    """A knowledge item that matches a search, with the reasons for its rank.
 
     Attributes:
+        relevance: How well it matches. The best match by words has 1.
+        reputation: Its author's reputation.
+        words: The query's words that it contains.
+        outranked_by: The id of an insight with the same words and a clearly better author, if any.
+        is_reserved: Whether it is the best match of the team, or of the team and proven authors.
         copies: Further insights with the same text.
     """
 
     node: KnowledgeNode
     belief: Belief
     topics: tuple[str, ...]
-    score: float
+    relevance: float
+    reputation: Reputation = _UNKNOWN
+    words: tuple[str, ...] = ()
+    outranked_by: str | None = None
+    is_reserved: bool = False
     copies: tuple[KnowledgeNode, ...] = ()
+
+    @property
+    def score(self) -> float:
+        """The value by which it is ranked: its relevance times (2 + its author's score)."""
+        return self.relevance * self.reputation.rank_factor
 
     @property
     def nodes(self) -> tuple[KnowledgeNode, ...]:
@@ -81,6 +96,7 @@ class Beliefs:
         self.now_ms = now_ms
         self.evidence = ReputationScorer(home, address)
         self._trust: dict[str, float] = {}
+        self._reputations: dict[str, Reputation] = {}
 
     @cached_property
     def day(self) -> int:
@@ -169,16 +185,18 @@ class Beliefs:
         return counted_edges, lambda author: trust_by_author.get(author, self.get_trust(author))
 
     def get_trust(self, author: str) -> float:
-        """Return the trust in a peer, from 0 to 1. The local peer is fully trusted."""
+        """Return the weight of a peer's word, from 0 to 1, which no other peer can raise."""
         if author == self.address:
             return 1.0
         if author not in self._trust:
-            self._trust[author] = self.get_reputation(author).expectation
+            self._trust[author] = self.evidence.get_first_hand_reputation(author).expectation
         return self._trust[author]
 
     def get_reputation(self, author: str) -> Reputation:
-        """Return a peer's first-hand reputation, which other peers' reports cannot change."""
-        return self.evidence.get_first_hand_reputation(author)
+        """Return the reputation by which a peer's items are ranked."""
+        if author not in self._reputations:
+            self._reputations[author] = self.evidence.get_reputation(author)
+        return self._reputations[author]
 
     def list_active_announcements(self, author: str = "") -> list[KnowledgeNode]:
         """Return a peer's recent, unretracted announcements, newest first; by default our own."""

@@ -1,26 +1,103 @@
-"""Score and order the results of a knowledge search.
+"""The one ranking of briefings and searches, for the team's and linked clusters' items.
 
-Relevance is the BM25 score relative to the best match, plus the cosine if semantic search ran.
-Certainty changes it by up to a quarter, and outdated items come last. The order is then adjusted
-so that one author cannot fill the first page (RECALL-6).
+An item's rank is its relevance times (2 + its author's score), and outdated items come last
+(RECALL-100). Relevance is the BM25 score relative to the best match, plus the cosine if semantic
+search ran.
+
+Current insights that contain the same words of the query are rivals. Of these, one author's newest
+comes first, and one whose author is clearly behind another's is *outranked* (RECALL-101).
+
+Any stranger can write a perfect match. The best match of the team, and that of the team and the
+proven authors, is therefore *reserved*: no other author can displace it (RECALL-102).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit
-from peer.knowledge.storage.graph import KnowledgeStore
-from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL
+from peer.knowledge.insights.candidates import WordMatches
+from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, NodeFilter
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
+from soma_protocol.relay import cluster_of
 
-# FTS5 gives no weight to a word that half of the items contain, which is common in a small home.
-# Each matching word therefore adds a constant, much like in BM25+ (Lv and Zhai 2011).
-MATCHED_WORD_BONUS = 1.0
 HYBRID_TEXT_WEIGHT = 0.5
+QUESTION_WEIGHT = 0.6  # A question repeats a query's words, but states nothing.
+MIN_SHARE_OF_BEST = 0.6  # A match with less of another's rank does not compete with it.
+MAX_SCORE_GAP = 0.1  # An author that is further behind a rival is outranked.
+PROTECTED_PLACES = 3  # The reserved matches are among this many first hits of a search.
+_SHORT_MATCH_WORDS = 3  # Next to a match with more words, one word is a chance overlap.
 
 MatchedWords = Mapping[int, Sequence[str]]  # The query words that each item contains, by row id.
+
+
+class Ranking:
+    """The best matches of one query.
+
+    Attributes:
+        text_scores: The BM25 score of each candidate, by row id.
+    """
+
+    def __init__(
+        self, beliefs: Beliefs, words: Sequence[str], node_filter: NodeFilter, limit: int
+    ) -> None:
+        """Find the candidates.
+
+        Args:
+            beliefs: The reader's view of the home.
+            words: The words of the query.
+            node_filter: The items to consider.
+            limit: The number of best matches. Reserved ones and other authors' are added.
+        """
+        self._beliefs = beliefs
+        self._words = words
+        self._filter = node_filter
+        self._matches = WordMatches(beliefs, words, node_filter)
+        best = self._matches.select_best(limit)
+        self._reserved: list[tuple[KnowledgeNode, Collection[str]]] = []
+        if beliefs.evidence.classifier.roster and (best or not self._matches.is_complete):
+            team = {beliefs.address, *beliefs.evidence.list_credible_others()}
+            proven = team.union(beliefs.evidence.list_proven())
+            for authors in [team] if proven == team else [team, proven]:
+                self._reserved += [(node, authors) for node in self._find_best_of(authors, best)]
+        self._nodes = {node.row_id: node for node in best}
+        self._nodes |= {node.row_id: node for node, _ in self._reserved}
+        self.text_scores = self._matches.measure(self._nodes)
+
+    def _find_best_of(
+        self, authors: Collection[str], best: Sequence[KnowledgeNode]
+    ) -> Sequence[KnowledgeNode]:
+        """Return some authors' best match, if any, as if no other author had published."""
+        is_first = bool(best) and best[0].author in authors
+        if is_first and (
+            self._matches.is_complete or not self._beliefs.home.nodes.has_forwarded_items()
+        ):
+            return best[:1]
+        matches = WordMatches(self._beliefs, self._words, self._filter, authors)
+        is_short = not best or len(self._matches.list_words(best[0].row_id)) <= _SHORT_MATCH_WORDS
+        nodes = matches.select_best(1)
+        return [node for node in nodes if is_short or len(matches.list_words(node.row_id)) > 1]
+
+    def list_hits(self, cosines: Mapping[int, float] | None = None) -> list[SearchHit]:
+        """Return the candidates best first, with those of a semantic search by row id, if any."""
+        beliefs = self._beliefs
+        nodes = [*self._nodes.values()]
+        if further := [row_id for row_id in cosines or () if row_id not in self._nodes]:
+            nodes += beliefs.select_visible(beliefs.home.nodes.get_by_row_ids(further).values())
+        words = {node.row_id: self._matches.list_words(node.row_id) for node in nodes}
+        relevance = compute_relevance(self.text_scores, words, cosines, self._words)
+        hits = merge_equal_texts(rank_hits(beliefs, nodes, relevance, words))
+        hits = _order_rivals(hits, beliefs.address)
+        for reserved, authors in self._reserved:
+            for place, hit in enumerate(hits):
+                is_rival = _is_statement(hit) and [*hit.words] == words[reserved.row_id]
+                if is_rival and any(node.author in authors for node in hit.nodes):
+                    hits[place] = replace(hit, is_reserved=not hit.outranked_by)
+                    break
+        return hits
 
 
 def compute_relevance(
@@ -41,48 +118,136 @@ def compute_relevance(
             no vector yet is assumed to be as close in meaning as it is in words.
         query_words: All words of the query.
     """
-    scores = {
-        row_id: score + MATCHED_WORD_BONUS * len(words[row_id])
-        for row_id, score in text_scores.items()
-    }
-    best_score = max(scores.values(), default=0.0) or 1.0
-    relative = {row_id: score / best_score for row_id, score in scores.items()}
+    best_score = max(text_scores.values(), default=0.0) or 1.0
+    relative = {row_id: score / best_score for row_id, score in text_scores.items()}
     if not cosines:
         return relative
     best_cosine = max(cosines.values())
-    coverage = max((len(words[row_id]) / len(set(query_words)) for row_id in scores), default=0.0)
+    coverage = max((len(words[row_id]) / len(set(query_words)) for row_id in relative), default=0.0)
     return dict(cosines) | {
         row_id: cosines.get(row_id, best_cosine * score) + HYBRID_TEXT_WEIGHT * coverage * score
         for row_id, score in relative.items()
     }
 
 
-def rank_hits(beliefs: Beliefs, relevance: Mapping[int, float]) -> list[SearchHit]:
-    """Return the visible items, current ones first and then by relevance and certainty.
+def rank_hits(
+    beliefs: Beliefs,
+    nodes: Sequence[KnowledgeNode],
+    relevance: Mapping[int, float],
+    words: MatchedWords,
+) -> list[SearchHit]:
+    """Return items as hits, current ones first and then by relevance and their authors' scores.
 
     An answer is at least as relevant as its question, and ranks above it.
 
     Args:
         beliefs: The home's knowledge.
-        relevance: The relevance of each candidate, by row id.
+        nodes: The items, which the reader may see.
+        relevance: The relevance of each, by row id.
+        words: The query's words in each, if there is a query.
     """
-    knowledge = beliefs.home[KnowledgeStore]
-    nodes = beliefs.select_visible(knowledge.get_by_row_ids(list(relevance)).values())
     beliefs_by_id = beliefs.compute_beliefs(nodes)
-    topics = knowledge.get_topics([node.row_id for node in nodes])
+    topics = beliefs.home.nodes.get_topics([node.row_id for node in nodes])
     question_relevance = {
         node.id: relevance[node.row_id] for node in nodes if node.kind == Question.kind
     }
     hits = []
     for node in nodes:
-        belief = beliefs_by_id[node.id]
-        certainty = 0.0 if node.kind == Question.kind else belief.opinion.certainty
-        score = relevance[node.row_id]
+        value = relevance[node.row_id] * (QUESTION_WEIGHT if node.kind == Question.kind else 1)
         if node.kind == Answer.kind:
-            score = max(score, question_relevance.get(node.item.head.re or "", 0.0))
-        score *= 0.75 + 0.5 * certainty
-        hits.append(SearchHit(node, belief, tuple(topics.get(node.row_id, ())), score))
-    return sorted(hits, key=lambda hit: (hit.belief.rank[0], -hit.score, -hit.node.at, hit.node.id))
+            value = max(value, question_relevance.get(node.item.head.re or "", 0.0))
+        hits.append(
+            SearchHit(
+                node,
+                beliefs_by_id[node.id],
+                tuple(topics.get(node.row_id, ())),
+                value,
+                beliefs.get_reputation(node.author),
+                tuple(words.get(node.row_id, ())),
+            )
+        )
+    return _sort_hits(hits, cluster_of(beliefs.address))
+
+
+def _sort_hits(hits: Iterable[SearchHit], cluster: str) -> list[SearchHit]:
+    """Sort by state and rank. Among equals the authors take turns, and the team's newest leads.
+
+    Of one day's linked items the first to arrive leads, since imitations can only follow it.
+    """
+    newest_first = sorted(hits, key=_get_age_key)
+    turns = Counter[object]()
+    keys = {}
+    for hit in newest_first:
+        node = hit.node
+        rank = hit.belief.rank[0], -hit.score
+        turns[rank, node.author] += 1
+        is_linked = cluster_of(node.author) != cluster
+        arrival = (-node.received_day, node.row_id) if is_linked else (0, 0)
+        keys[node.id] = rank, turns[rank, node.author], is_linked, arrival
+    return sorted(newest_first, key=lambda hit: keys[hit.node.id])
+
+
+def _get_age_key(hit: SearchHit) -> tuple[int, int]:
+    return -hit.node.at, -hit.node.row_id
+
+
+def _is_statement(hit: SearchHit) -> bool:
+    return hit.node.kind == Insight.kind and hit.belief.state == "current"
+
+
+def _group_rivals(
+    hits: Sequence[SearchHit], get_key: Callable[[SearchHit], object]
+) -> list[list[int]]:
+    """Return the positions of the current insights that have equal keys and comparable ranks."""
+    groups: dict[object, list[int]] = defaultdict(list)
+    for place, hit in enumerate(hits):
+        if hit.words and _is_statement(hit):
+            places = groups[get_key(hit)]
+            if not places or hit.relevance >= MIN_SHARE_OF_BEST * hits[places[0]].relevance:
+                places.append(place)
+    return [places for places in groups.values() if len(places) > 1]
+
+
+def _order_rivals(hits: Sequence[SearchHit], reader: str) -> list[SearchHit]:
+    """Let rivals exchange places, so that outranked ones and an author's older ones follow."""
+    ordered = list(hits)
+    for places in _group_rivals(ordered, lambda hit: (hit.words, hit.node.author)):
+        rivals = sorted((ordered[place] for place in places), key=_get_age_key)
+        for place, hit in zip(places, rivals, strict=True):
+            ordered[place] = hit
+    for places in _group_rivals(ordered, lambda hit: hit.words):
+        rivals = [ordered[place] for place in places]
+        leader = max(rivals, key=lambda hit: hit.reputation.expectation)
+        rivals = [
+            replace(hit, outranked_by=leader.node.id) if _outranks(leader, hit, reader) else hit
+            for hit in rivals
+        ]
+        rivals.sort(key=lambda hit: bool(hit.outranked_by))
+        for place, hit in zip(places, rivals, strict=True):
+            ordered[place] = hit
+    return ordered
+
+
+def _outranks(leader: SearchHit, hit: SearchHit, reader: str) -> bool:
+    """Return whether an insight's author is so far ahead of a rival's that the rival is hidden.
+
+    A mere lack of ratings hides neither the team from another cluster, nor the reader or the team's
+    people from anyone.
+    """
+    if leader.reputation.expectation - hit.reputation.expectation <= MAX_SCORE_GAP + 1e-9:
+        return False
+    node, cluster = hit.node, cluster_of(reader)
+    if cluster_of(node.author) != cluster or hit.reputation.bad > hit.reputation.good:
+        return True
+    is_protected = node.author == reader or node.item.head.is_by_user
+    return cluster_of(leader.node.author) == cluster and not is_protected
+
+
+def protect_reserved(hits: Sequence[SearchHit]) -> list[SearchHit]:
+    """Move the reserved hits up just far enough to be among the first `PROTECTED_PLACES`."""
+    first = sorted(hits, key=lambda hit: not hit.is_reserved)[:PROTECTED_PLACES]
+    first_ids = {hit.node.id for hit in first}
+    return sorted(hits, key=lambda hit: hit.node.id not in first_ids)
 
 
 def merge_equal_texts(hits: Sequence[SearchHit]) -> list[SearchHit]:
@@ -108,21 +273,20 @@ def normalise_text(text: str) -> str:
     return line[:1].lower() + line[1:]
 
 
-def reserve_places(hits: Sequence[SearchHit], words: MatchedWords) -> list[SearchHit]:
+def reserve_places(hits: Sequence[SearchHit]) -> list[SearchHit]:
     """Give every fifth place to the best current hit of an author that is not shown yet.
 
-    That hit must contain half as many of the query's words as the first one. Unlike a score, this
-    number cannot be inflated by repeating words.
+    That hit must contain half as many of the query's words as the first one.
     """
     ordered = list(hits)
-    min_words = max(len(words[hits[0].node.row_id]) / 2, 1) if hits else 0
+    min_words = max(len(hits[0].words) / 2, 1) if hits else 0
     for place in range(RESERVED_PLACE_INTERVAL - 1, len(ordered), RESERVED_PLACE_INTERVAL):
         shown_authors = {hit.node.author for hit in ordered[:place]}
         for position, hit in enumerate(ordered[place:], place):
             if (
                 hit.node.author not in shown_authors
                 and hit.belief.state == "current"
-                and len(words[hit.node.row_id]) >= min_words
+                and len(hit.words) >= min_words
             ):
                 ordered.insert(place, ordered.pop(position))
                 break

@@ -8,9 +8,7 @@ insights rank below current ones; see `ranking`. The owner also finds private re
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
-from copy import deepcopy
 from dataclasses import dataclass
 from itertools import chain
 
@@ -54,7 +52,7 @@ class RecallHit(models.KnowledgeItem):
     """A knowledge item that matches a search query.
 
     Attributes:
-        score: Relevance weighted by certainty; higher is better.
+        score: `relevance` times (2 + `reputation`); higher is better.
         re: The id of the item that this one replies to.
         words: The query words that occur in the item.
         similarity: The cosine similarity to the query, or None if semantic search did not find it.
@@ -66,6 +64,12 @@ class RecallHit(models.KnowledgeItem):
         replaced_by: The newest insights that supersede it. Those of other authors are only
             proposed corrections.
         caveats: Warnings about removed paths.
+        relevance: How well it matches; the best match by words has 1. None for a private record.
+        reputation: Its author's score, from 0 to 1. None for a private record.
+        outranked_by: The id of an insight with the same `words` whose author's score is over 0.1
+            higher. A briefing shows that one instead.
+        is_reserved: Whether it is the best match of the team or of a proven author, and therefore
+            among the first three shared hits.
     """
 
     score: float
@@ -79,6 +83,10 @@ class RecallHit(models.KnowledgeItem):
     paths: tuple[str, ...] = ()
     replaced_by: tuple[models.ItemReference, ...] = ()
     caveats: tuple[Caveat, ...] = ()
+    relevance: float | None = None
+    reputation: float | None = None
+    outranked_by: str | None = None
+    is_reserved: bool = False
 
 
 @record
@@ -158,7 +166,6 @@ class _Matches:
     total: int
     cosines: dict[int, float] | None = None
     unembedded: int = 0
-    words: ranking.MatchedWords | None = None
 
 
 class KnowledgeSearch:
@@ -237,27 +244,18 @@ class KnowledgeSearch:
             search_filter.restrict_scope("squad", self._squads)  # Keeps the count right.
         if not query.text.strip():
             return self._list_without_text(query, search_filter)
-        index = self._home[KnowledgeIndex]
-        index.update(progress)
-        query_words = query.words
-        text_scores = index.search(query_words, search_filter, query.max_candidates)
-        if self._home.nodes.has_forwarded_items():
-            # A linked cluster can invent enough authors to fill all places of one search.
-            team_filter = deepcopy(search_filter)
-            team = [self._address, *self._beliefs.evidence.list_credible_others()]
-            team_filter.restrict_to_backed(team)
-            text_scores |= index.search(query_words, team_filter, query.max_candidates)
+        self._home[KnowledgeIndex].update(progress)
+        limit = query.max_candidates
+        with self._home.db.pin_data_version():
+            ranked = ranking.Ranking(self._beliefs, query.words, search_filter, limit)
         cosines, unembedded = None, 0
         if self._semantic is not None:
             cosines, unembedded = self._semantic(
-                query.text, search_filter, query.max_candidates, text_scores, progress
+                query.text, search_filter, limit, ranked.text_scores, progress
             )
-        words = index.get_matched_words(query_words, [*text_scores, *(cosines or ())])
-        relevance = ranking.compute_relevance(text_scores, words, cosines, query_words)
         with self._home.db.pin_data_version():
-            hits = ranking.merge_equal_texts(ranking.rank_hits(self._beliefs, relevance))
-            hits = ranking.reserve_places(hits, defaultdict(list, words))
-        return _Matches(hits, len(hits), cosines=cosines, unembedded=unembedded, words=words)
+            hits = ranking.reserve_places(ranking.protect_reserved(ranked.list_hits(cosines)))
+        return _Matches(hits, len(hits), cosines=cosines, unembedded=unembedded)
 
     def _find_private_records(self, query: Query) -> list[RecallHit]:
         """Search the private records. Without words, a kind must be named."""
@@ -292,7 +290,8 @@ class KnowledgeSearch:
         """List the newest items."""
         index = self._home[KnowledgeIndex]
         row_ids = index.list_newest(search_filter, query.limit)
-        hits = ranking.rank_hits(self._beliefs, _score_by_recency(row_ids))
+        nodes = self._beliefs.select_visible(self._home.nodes.get_by_row_ids(row_ids).values())
+        hits = ranking.rank_hits(self._beliefs, nodes, _score_by_recency(row_ids), {})
         return _Matches(hits, index.count(search_filter))
 
     def _build_filter(self, query: Query) -> NodeFilter:
@@ -335,7 +334,11 @@ class KnowledgeSearch:
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),
             re=hit.node.item.head.re,
-            words=tuple((matches.words or {}).get(hit.node.row_id, ())),
+            words=hit.words,
+            relevance=round(hit.relevance, 5),
+            reputation=round(hit.reputation.expectation, 3),
+            outranked_by=hit.outranked_by,
+            is_reserved=hit.is_reserved,
             similarity=None if cosine is None else round(cosine, 3),
             truncated=False,
             authors=tuple(authors),
@@ -348,7 +351,7 @@ class KnowledgeSearch:
 
 
 def _score_by_recency(newest_first: Sequence[int]) -> dict[int, float]:
-    """Return a relevance that falls slowly with age, so that certainty still matters."""
+    """Return a relevance that falls slowly with age, so that reputation still matters."""
     return {
         row_id: _HALF_RELEVANCE_POSITION / (_HALF_RELEVANCE_POSITION + position)
         for position, row_id in enumerate(newest_first)

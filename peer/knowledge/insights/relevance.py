@@ -1,7 +1,7 @@
 """Select the insights that are relevant to a question or a prompt.
 
-`find_relevant_insights` serves automatic answers, `peer knowledge ask` and the briefings of turns.
-Its steps are, in order:
+`find_relevant_insights` serves automatic answers and `peer knowledge ask`, for which no result is
+better than a doubtful one. Turns use `peer.knowledge.insights.search`. Its steps are, in order:
 
 1. Full-text search, and semantic search if an extension offers it, propose current and unmuted
    insights within the scope.
@@ -218,24 +218,10 @@ def match_insights(
     return TextMatches(insights, candidates, matcher.word_count, search.corpus.size)
 
 
-def match_backed_nodes(
-    peer: LocalPeer, text: str, scope: Scope, backers: Collection[str]
-) -> list[KnowledgeNode]:
-    """Return the insights on a text's subject that some peers wrote or endorsed, best first.
-
-    Without a close match, those that share a rare word with it are returned. Of equal matches, the
-    newer comes first. The caller must check trust and visibility.
-    """
-    search = _WordSearch(peer, text, scope, backers)
-    nodes = peer.home.nodes.get_by_row_ids(search.row_ids).values()
-    newest_first = sorted(nodes, key=lambda node: -node.row_id)
-    if not newest_first:
-        return []
-    matcher = search.build_matcher()
-    candidates = list(map(gate.Candidate, matcher.match([node.text for node in newest_first])))
-    positions = gate.select_background(candidates, matcher.word_count, search.corpus.size)
-    positions = positions or gate.rank_loosely(candidates, [1.0] * len(candidates))
-    return [newest_first[position] for position in positions]
+def shorten_query(text: str) -> str:
+    """Return the start and end of a long text, where a request stands around pasted material."""
+    half = MAX_TEXT_CHARS // 2
+    return f"{text[:half]}\n\n{text[-half:]}" if len(text) > MAX_TEXT_CHARS else text
 
 
 class _WordSearch:
@@ -250,12 +236,9 @@ class _WordSearch:
 
     def __init__(self, peer: LocalPeer, text: str, scope: Scope, backers: Collection[str]) -> None:
         index = peer.home[KnowledgeIndex]
-        if len(text) > MAX_TEXT_CHARS:
-            # A request stands before or after the material that was pasted with it.
-            text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
-        self.text = text
+        self.text = text = shorten_query(text)
         self.corpus = index.select_corpus(backers)
-        self.filter = build_backed_filter(peer, scope, backers)
+        self.filter = _build_backed_filter(peer, scope, backers)
         frequencies = index.count_insights_with(split_query(text), self.corpus)
         words = sorted(filter(frequencies.get, frequencies), key=frequencies.__getitem__)
         rarest = {word: frequencies[word] for word in words[:MAX_SEARCH_WORDS]}
@@ -291,7 +274,7 @@ def select_usable_insights(
 
 def build_filter(peer: LocalPeer, scope: Scope) -> NodeFilter:
     """Return the filter for the current insights in a scope that a credible peer stands behind."""
-    return build_backed_filter(peer, scope, _list_backers(peer))
+    return _build_backed_filter(peer, scope, _list_backers(peer))
 
 
 def list_best_supported_insights(
@@ -334,10 +317,16 @@ def _list_backers(peer: LocalPeer) -> list[str]:
     return [peer.address, *ReputationScorer(peer.home, peer.address).list_credible_others()]
 
 
-def build_backed_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]) -> NodeFilter:
+def _build_backed_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]) -> NodeFilter:
     """Return the filter for the current insights in a scope that some peers wrote or endorsed."""
-    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
+    node_filter = build_current_filter(peer, scope)
     node_filter.restrict_to_backed(backers)
+    return node_filter
+
+
+def build_current_filter(peer: LocalPeer, scope: Scope) -> NodeFilter:
+    """Return the filter for the current, unmuted insights in a scope."""
+    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
     node_filter.exclude_withdrawn()
     node_filter.restrict_scope("squad", scope.squads)
     if not scope.any_repository:
@@ -458,7 +447,7 @@ def _select_usable(
     visible = filter_visible(peer, readers, filter_unmuted(peer.home, in_scope))
     trustworthy = filter_trustworthy(peer, visible)
     if len(trustworthy) < len(visible):
-        trustworthy = _drop_disputed_texts(peer, trustworthy, visible)
+        trustworthy = drop_disputed_texts(peer, trustworthy, visible)
     view = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     beliefs = view.compute_beliefs(trustworthy, credible_only=True)
     current = [node for node in trustworthy if beliefs[node.id].state == "current"]
@@ -488,7 +477,7 @@ def _select_usable(
     ]
 
 
-def _drop_disputed_texts(
+def drop_disputed_texts(
     peer: LocalPeer, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
 ) -> list[KnowledgeNode]:
     """Remove the unrated copies of the candidates that the local peer disputes."""

@@ -1,7 +1,7 @@
 """Decide which insights may reach an agent that did not ask for them (TRUST-1).
 
-`filter_trustworthy` is the only such check for the local cluster's insights, and `LinkedFilter` for
-those of linked clusters. The rules, in order:
+`filter_trustworthy` is the only such check for the local cluster's insights, and `filter_linked`
+for those of linked clusters. The rules, in order:
 
 1. `peer.trust.policy` allows its author and its contributors, of which none is discredited
    (LESSON-4). If the policy asks, the person behind a trusted peer has endorsed it. An agent's
@@ -28,34 +28,36 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
-from functools import cached_property
 
 from peer.home.agent_facts import is_agent_home, reads_linked_insights
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
-from peer.knowledge.reputation.linked import LinkedAuthors
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.remote_members import ForwardedAuthors
+from peer.trust.governance.remote_members import ForwardedAuthors, list_open_links
 from peer.trust.policy import Action, Verdict, allows, build_classifier, decide, list_writers
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
 
 def filter_trustworthy(
-    peer: LocalPeer, nodes: Iterable[KnowledgeNode], action: Action = Action.SHOW_INSIGHT
+    peer: LocalPeer,
+    nodes: Iterable[KnowledgeNode],
+    action: Action = Action.SHOW_INSIGHT,
+    *,
+    scorer: ReputationScorer | None = None,
 ) -> list[KnowledgeNode]:
     """Return the local cluster's insights that may enter a prompt, in their original order.
 
-    Visibility, scope and validity are separate checks.
+    Visibility, scope and validity are separate checks. Pass a `scorer` to reuse its evidence.
     """
     insights = [node for node in nodes if not _is_linked(peer, node)]
     if not is_agent_home(peer.home):
         insights = [node for node in insights if not has_linked_input(node)]
-    scorer = ReputationScorer(peer.home, peer.address)
+    scorer = scorer or ReputationScorer(peer.home, peer.address)
 
     def has_credible_writers(node: KnowledgeNode) -> bool:
         writers = list_writers(node)
@@ -66,65 +68,48 @@ def filter_trustworthy(
     return _apply_rules(peer, scorer, action, insights, has_credible_writers)
 
 
-class LinkedFilter:
-    """Admits the insights of linked clusters to one briefing or search.
+def filter_linked(
+    peer: LocalPeer, nodes: Iterable[KnowledgeNode], scorer: ReputationScorer
+) -> list[KnowledgeNode]:
+    """Return the linked clusters' insights that may enter a briefing or search, in their order.
 
-    An agent that reads linked insights gets those that reputation or a person's endorsement admits,
+    An agent that reads linked insights gets those of an open link and those that a person endorsed,
     and any other agent gets none. A session or a task gets the endorsed ones.
     """
+    is_agent = is_agent_home(peer.home)
+    if is_agent and not reads_linked_insights(peer.home):
+        return []
+    insights = [node for node in nodes if _is_linked(peer, node)]
+    authors = {node.author for node in insights if is_agent}
+    admitted = _find_admitted_authors(scorer, authors)
 
-    def __init__(self, peer: LocalPeer) -> None:
-        self._peer = peer
-        self._scorer = ReputationScorer(peer.home, peer.address)
-        self._is_agent = is_agent_home(peer.home)
-        self._may_read = not self._is_agent or reads_linked_insights(peer.home)
+    def is_admitted(node: KnowledgeNode) -> bool:
+        return node.kind == Insight.kind and node.author in admitted
 
-    @cached_property
-    def authors(self) -> LinkedAuthors:
-        """The authors that reputation admits."""
-        return LinkedAuthors(self._scorer)
+    return _apply_rules(peer, scorer, Action.SHOW_INSIGHT, insights, is_admitted)
 
-    def list_backer_groups(self) -> list[Collection[str]]:
-        """Return the groups of peers that can have written or endorsed an admitted insight."""
-        if not (self._may_read and self._peer.home.nodes.has_forwarded_items()):
-            return []
-        endorsers = [
-            address
-            for address in self._scorer.list_credible_others()
-            if not self._scorer.classifier.is_agent(address)
-        ]
-        groups = ({*endorsers, *self.authors.established}, self.authors.on_probation)
-        return [group for group in groups if group]
 
-    def filter(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-        """Return the linked insights that the rules admit. Pass them to `limit_probation` last."""
-        insights = [node for node in nodes if self._may_read and _is_linked(self._peer, node)]
-        return _apply_rules(
-            self._peer, self._scorer, Action.SHOW_INSIGHT, insights, self._has_reputation
-        )
+def _find_admitted_authors(scorer: ReputationScorer, authors: Collection[str]) -> set[str]:
+    """Return the linked authors whose link requires no endorsement (LINK-32).
 
-    def limit_probation(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-        """Return admitted insights without repetitions, and without those that find no place."""
-        insights = list({node.id: node for node in nodes}.values())
-        if not (insights and self._is_agent):
-            return insights
-        approved_ids = list_approved_ids(self._peer, insights)
-        trials = [
-            node
-            for node in insights
-            if node.id not in approved_ids and node.author in self.authors.on_probation
-        ]
-        unplaced_ids = {node.id for node in trials}
-        unplaced_ids -= {node.id for node in self.authors.assign_places(trials)}
-        return [node for node in insights if node.id not in unplaced_ids]
-
-    def _has_reputation(self, node: KnowledgeNode) -> bool:
-        if not self._is_agent or node.kind != Insight.kind:
-            return False
-        is_reputable = node.author in self.authors.established | self.authors.on_probation
-        return is_reputable and self._scorer.classifier.allows(
-            Action.SHOW_REPUTABLE_INSIGHT, node.author
-        )
+    That is the link to the author's own cluster if there is or was one, whichever way its items
+    took, so a third cluster cannot undo a steward's decision. Otherwise it is one that they crossed
+    last.
+    """
+    classifier = scorer.classifier
+    roster = classifier.roster
+    if roster is None or not authors:
+        return set()
+    open_links = list_open_links(roster)
+    admitted = set()
+    for author in authors:
+        cluster = author.partition("@")[2]
+        is_direct = roster.get_linked_root(cluster) or cluster in (roster.unlinked or ())
+        routes = [cluster] if is_direct else scorer.home[KnowledgeStore].list_sources(author)
+        is_open = not open_links.isdisjoint(routes)
+        if is_open and classifier.allows(Action.SHOW_REPUTABLE_INSIGHT, author):
+            admitted.add(author)
+    return admitted
 
 
 def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> None:
@@ -259,7 +244,7 @@ def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[Kn
         for node in items
         if not classifier.allows(Action.SHOW_TEXT, *list_writers(node), item_id=node.id)
     ]
-    linked = LinkedFilter(peer)
-    admitted = [*filter_trustworthy(peer, others), *linked.limit_probation(linked.filter(others))]
+    scorer = ReputationScorer(peer.home, peer.address)
+    admitted = filter_trustworthy(peer, others, scorer=scorer) + filter_linked(peer, others, scorer)
     hidden = {node.id for node in others} - {node.id for node in admitted}
     return [node for node in items if node.id not in hidden]

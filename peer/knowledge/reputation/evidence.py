@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 
 from soma_protocol.records import record, replace
+from soma_protocol.relay import cluster_of
 from soma_protocol.reputation import (
     MAX_REPORT_WEIGHT,
     Experience,
@@ -16,7 +17,8 @@ from soma_protocol.reputation import (
     compute_reputation,
 )
 
-DISPUTE_SHARE = 3.0
+MAX_FEEDBACK_WEIGHT = 4.0  # For the local agents' feedback on one author.
+FEEDBACK_KINDS = ("helped", "wrong")
 
 
 @record
@@ -72,59 +74,45 @@ def cap_evidence(entries: list[Evidence], max_weight: float) -> list[Evidence]:
     return [replace(entry, weight=entry.weight * max_weight / total) for entry in entries]
 
 
-def cap_opinions(entries: list[Evidence], max_weight: float) -> list[Evidence]:
-    """Scale one peer's opinions on one author down to at most a total remaining weight.
-
-    A dispute gets `DISPUTE_SHARE` times the share of an endorsement, so that an author cannot hide
-    false insights among a few true ones.
-    """
-    totals = sum_evidence(entries)
-    demand = totals.good + DISPUTE_SHARE * totals.bad
-    if demand <= max_weight:
-        return entries
-    good_scale = max_weight / demand
-    bad_scale = min(DISPUTE_SHARE * good_scale, 1.0)
-    return [
-        replace(entry, weight=entry.weight * (good_scale if entry.good else bad_scale))
-        for entry in entries
-    ]
-
-
-def weigh_reports(
-    reports: Mapping[str, list[Evidence]], first_hand: Mapping[str, list[Evidence]]
+def weigh_ratings(
+    ratings: Mapping[str, list[Evidence]], local_address: str
 ) -> dict[str, list[Evidence]]:
-    """Limit the influence of each peer whose opinions the local peer has read (REP-8).
+    """Let each rated item count once (REP-100), and limit each witness's influence (REP-8).
 
-    One witness's reports on one author weigh at most `MAX_REPORT_WEIGHT`. If a witness is the only
-    critic of n authors, its disputes are also divided by n, so disputing everything achieves less
-    than disputing selectively.
+    The ratings of one item share the weight 1. Another peer's ratings of one author weigh at most
+    `MAX_REPORT_WEIGHT`. If it is the only critic of n teammates, its disputes of them are also
+    divided by n, so disputing everything achieves less than disputing selectively.
 
     Args:
-        reports: Other peers' opinions, by the address of the rated author.
-        first_hand: The local peer's own evidence, likewise.
+        ratings: The opinions, by the address of the rated author.
+        local_address: The local peer, whose user's opinions are not limited.
 
     Returns:
-        The reports with their final weights, by the address of the rated author.
+        The opinions with their final weights, by the address of the rated author.
     """
     by_pair: dict[tuple[str, str], list[Evidence]] = defaultdict(list)
-    for author, entries in reports.items():
+    weighted: dict[str, list[Evidence]] = defaultdict(list)
+    for author, entries in ratings.items():
+        raters = Counter(entry.subject for entry in entries if entry.counts)
         for entry in entries:
-            by_pair[author, entry.witness].append(entry)
+            count = raters[entry.subject]
+            share = replace(entry, weight=1 / count) if count > 1 else entry
+            by_pair[author, entry.witness].append(share)
     critics: dict[str, list[str]] = defaultdict(list)
     for (author, witness), entries in by_pair.items():
-        if _is_negative(entries):
+        if cluster_of(author) == cluster_of(witness) and _is_negative(entries):
             critics[author].append(witness)
-    lone_criticisms = Counter(
-        witnesses[0]
-        for author, witnesses in critics.items()
-        if len(witnesses) == 1 and not _is_negative(first_hand.get(author, ()))
-    )
-    weighted: dict[str, list[Evidence]] = defaultdict(list)
+    lone_criticisms = Counter(names[0] for names in critics.values() if len(names) == 1)
     for (author, witness), entries in by_pair.items():
-        divisor = max(lone_criticisms[witness], 1)
+        if witness == local_address:
+            feedback = [entry for entry in entries if entry.kind in FEEDBACK_KINDS]
+            weighted[author] += [entry for entry in entries if entry.kind not in FEEDBACK_KINDS]
+            weighted[author] += cap_evidence(feedback, MAX_FEEDBACK_WEIGHT)
+            continue
+        divisor = lone_criticisms[witness] if author in critics else 1
         weighted[author] += [
-            entry if entry.good else replace(entry, weight=entry.weight / divisor)
-            for entry in cap_opinions(entries, MAX_REPORT_WEIGHT)
+            entry if entry.good or divisor < 2 else replace(entry, weight=entry.weight / divisor)
+            for entry in cap_evidence(entries, MAX_REPORT_WEIGHT)
         ]
     return weighted
 

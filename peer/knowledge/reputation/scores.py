@@ -13,6 +13,10 @@ describes. They count for a peer's reputation, but never for the weight of that 
 statements, so friends cannot promote each other. The opinions of all other peers are listed but do
 not count, nor do reports on an insight that the local user has rated.
 
+An item counts once, however many peers rate it. Facts change, so an agent's dispute does not count
+if the item helped on an earlier day (REP-100). These are the raters' UTC days, because a peer that
+joins or returns receives the ratings of many days at once.
+
 Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
 name: after `admit --reuse`, items signed by the former holder no longer count.
 
@@ -22,7 +26,7 @@ The formula and its constants are in `soma_protocol.reputation`.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 
 from peer.home.effective_documents import load_effective_roster
@@ -33,20 +37,19 @@ from peer.knowledge.hooks import KnowledgeHooks, WorkResult
 from peer.knowledge.reputation.evidence import (
     Evidence,
     cap_evidence,
-    cap_opinions,
     sum_evidence,
-    weigh_reports,
+    weigh_ratings,
 )
 from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, Classifier
+from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import ROOT, Member, Roster
 from soma_protocol.messages import Answer
 from soma_protocol.records import replace
 from soma_protocol.reputation import Reputation, is_discredited, score_stances
 
 PROOF_WEIGHT = 5.0  # A proof of equivocation weighs as much as five bad experiences.
-MAX_FEEDBACK_WEIGHT = 4.0  # For the local agents' feedback on one author.
 MAX_RESULTS_WEIGHT = 2.0  # For one worker's results, so that poor work never ranks below lying.
 MAX_REPORTS_PER_WITNESS = 200  # Only a trusted peer's newest opinions count.
 MAX_LISTED_REMOTE_OPINIONS = 200  # The newest opinions of other peers listed per peer.
@@ -57,6 +60,7 @@ REASON_TOO_OLD = "not among its author's newest opinions"
 REASON_DISCREDITED_WITNESS = "from a discredited peer"
 REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
 REASON_SUPERSEDED = "replaced by a newer opinion"
+REASON_LATE = "it helped on an earlier day"
 REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
 _TABLES = ("node", "edge", "misbehaviour", "document", "forwarded_item")
@@ -98,13 +102,15 @@ class ReputationScorer:
         ledger = self._get_ledger()
         return author != self.address and author in ledger.suspects and author in ledger.discredited
 
-    def list_counted_evidence(self, author: str) -> list[Evidence]:
-        """Return the evidence from which a peer's reputation is computed."""
-        return [entry for entry in self._get_ledger().list_overall(author) if entry.counts]
-
     def list_discredited(self) -> list[str]:
         """Return the full addresses of the discredited peers, in alphabetical order."""
         return sorted(self._get_ledger().discredited)
+
+    def list_proven(self) -> list[str]:
+        """Return the full addresses of the rated peers with more good evidence than bad."""
+        ledger = self._get_ledger()
+        scores = {author: ledger.overall_scores.get(author) for author in ledger.ratings}
+        return [author for author, score in scores.items() if score.good > score.bad]
 
     def is_credible(self, address: str) -> bool:
         """Return whether a peer is trusted and not discredited."""
@@ -131,7 +137,7 @@ class ReputationScorer:
     def list_reputations(self) -> dict[str, Reputation]:
         """Return the reputation of every peer for which there is evidence, by full address."""
         ledger = self._get_ledger()
-        authors = {*ledger.judgements, *ledger.stances, *ledger.results, *ledger.reports}
+        authors = {*ledger.ratings, *ledger.stances, *ledger.results}
         return {author: ledger.overall_scores.get(author) for author in authors}
 
     def list_evidence(self, author: str) -> list[Evidence]:
@@ -193,12 +199,12 @@ class _Ledger:
     def list_overall(self, author: str) -> list[Evidence]:
         """Return all of the evidence about a peer."""
         results = self.results.get(author, [])
-        if author in self.discredited:
+        if results and author in self.discredited:
             results = [
                 replace(entry, ignored_reason=REASON_DISCREDITED_WORKER) if entry.good else entry
                 for entry in results
             ]
-        sources = (self.judgements, self.stances, self.reports)
+        sources = (self.ratings, self.stances)
         return [*(entry for source in sources for entry in source.get(author, ())), *results]
 
     def _list_first_hand(self, author: str) -> list[Evidence]:
@@ -206,26 +212,18 @@ class _Ledger:
         return [entry for source in sources for entry in source.get(author, ())]
 
     @cached_property
-    def _own_opinions(self) -> list[tuple[OpinionRecord, Evidence]]:
-        opinions = self.home[KnowledgeStore].list_opinions_by(self.address)
-        return list(zip(opinions, self._weigh_opinions(opinions), strict=True))
+    def _own_opinions(self) -> list[OpinionRecord]:
+        return self.home[KnowledgeStore].list_opinions_by(self.address)
 
     @cached_property
     def _user_evidence(self) -> list[Evidence]:
-        return [entry for opinion, entry in self._own_opinions if not opinion.is_feedback]
+        opinions = [opinion for opinion in self._own_opinions if not opinion.is_feedback]
+        return self._weigh_opinions(opinions)
 
     @cached_property
     def judgements(self) -> EvidenceByPeer:
         """The local peer's opinions and the proofs of misbehaviour."""
-        by_author: dict[str, list[Evidence]] = defaultdict(list)
-        feedback: dict[str, list[Evidence]] = defaultdict(list)
-        for opinion, entry in self._own_opinions:
-            (feedback if opinion.is_feedback else by_author)[opinion.author].append(entry)
-        for author, entries in feedback.items():
-            by_author[author] += cap_opinions(entries, MAX_FEEDBACK_WEIGHT)
-        for proof in self.home.misbehaviour.list_all():
-            by_author[proof.offender].append(self._from_proof(proof))
-        return by_author
+        return self._combine(self._own_opinions)
 
     @cached_property
     def stances(self) -> EvidenceByPeer:
@@ -265,31 +263,42 @@ class _Ledger:
         }
 
     @cached_property
-    def reports(self) -> EvidenceByPeer:
-        """The opinions of trusted peers. Those of discredited peers are marked as ignored."""
-        by_author: dict[str, list[Evidence]] = defaultdict(list)
+    def ratings(self) -> EvidenceByPeer:
+        """The judgements together with the opinions of trusted peers that are not discredited."""
+        knowledge = self.home[KnowledgeStore]
+        reports = [
+            opinion
+            for witness in self.classifier.list_allowed(Action.COUNT_OPINION)
+            for opinion in knowledge.list_recent_opinions_by(witness, MAX_REPORTS_PER_WITNESS)
+        ]
+        opinions = [*self._own_opinions, *self.filter_trusted(reports)]
+        ratings = self._combine(opinions)
+        witnesses = _find_discredited(ratings) & {opinion.witness for opinion in reports}
+        return self._combine(opinions, witnesses) if witnesses else ratings
+
+    def _combine(
+        self, opinions: list[OpinionRecord], discredited: Collection[str] = ()
+    ) -> EvidenceByPeer:
+        """Weigh opinions, except those of discredited witnesses, and add the proofs."""
         overruled_ids = {entry.subject for entry in self._user_evidence if entry.counts}
-        for witness in self.classifier.list_allowed(Action.COUNT_OPINION):
-            recent = self.home[KnowledgeStore].list_recent_opinions_by(
-                witness, MAX_REPORTS_PER_WITNESS
-            )
-            opinions = self.filter_trusted(recent)
-            for opinion, entry in zip(opinions, self._weigh_opinions(opinions), strict=True):
-                is_overruled = opinion.target in overruled_ids
-                by_author[opinion.author].append(
-                    replace(entry, ignored_reason=REASON_OVERRULED) if is_overruled else entry
-                )
-        reports = weigh_reports(by_author, self.judgements)
-        if not (discredited := self._find_discredited(reports)):
-            return reports
-        for entries in by_author.values():
-            entries[:] = [
-                replace(entry, ignored_reason=REASON_DISCREDITED_WITNESS)
-                if entry.witness in discredited
-                else entry
-                for entry in entries
-            ]
-        return weigh_reports(by_author, self.judgements)
+        by_author: dict[str, list[Evidence]] = defaultdict(list)
+        eligible = []
+        for opinion in opinions:
+            is_by_user = opinion.witness == self.address and not opinion.is_feedback
+            if opinion.witness in discredited:
+                reason = REASON_DISCREDITED_WITNESS
+            elif opinion.target in overruled_ids and not is_by_user:
+                reason = REASON_OVERRULED
+            else:
+                eligible.append(opinion)
+                continue
+            by_author[opinion.author].append(self.convert_opinion(opinion, reason))
+        for opinion, entry in zip(eligible, self._weigh_opinions(eligible), strict=True):
+            by_author[opinion.author].append(entry)
+        weighted = weigh_ratings(by_author, self.address)
+        for proof in self.home.misbehaviour.list_all():
+            weighted.setdefault(proof.offender, []).append(self._from_proof(proof))
+        return weighted
 
     @cached_property
     def suspects(self) -> set[str]:
@@ -305,16 +314,7 @@ class _Ledger:
         prepared = self.home.state.get(state_keys.KNOWLEDGE_STAMP)
         if prepared and prepared == statistics.summarize_knowledge(self.home.db):
             return set((self.home.state.get(state_keys.DISCREDITED_PEERS) or "").split())
-        return self._find_discredited(self.reports)
-
-    def _find_discredited(self, reports: EvidenceByPeer) -> set[str]:
-        return {
-            author
-            for author in {*reports, *self.judgements}
-            if is_discredited(
-                sum_evidence([*reports.get(author, ()), *self.judgements.get(author, ())])
-            )
-        }
+        return _find_discredited(self.ratings)
 
     def filter_trusted(self, opinions: list[OpinionRecord]) -> list[OpinionRecord]:
         """Return the opinions that trusted peers signed with a valid key, in this cluster."""
@@ -377,15 +377,22 @@ class _Ledger:
         return derived
 
     def _weigh_opinions(self, opinions: list[OpinionRecord]) -> list[Evidence]:
-        """Convert one peer's opinions, oldest first, to evidence, marking ignored ones."""
-        newest = {opinion.target: opinion.opinion for opinion in opinions}
+        """Convert opinions, each peer's oldest first, to evidence, marking ignored ones."""
+        late_ids = _find_late_disputes(opinions)
+        newest = {
+            (opinion.witness, opinion.target): opinion.opinion
+            for opinion in opinions
+            if opinion.opinion not in late_ids
+        }
         former_holder_ids = self.find_former_holder_items(opinions)
         evidence = []
         for opinion in opinions:
             ignored_reason = ""
             if opinion.target in former_holder_ids:
                 ignored_reason = REASON_FORMER_HOLDER
-            elif newest[opinion.target] != opinion.opinion:
+            elif opinion.opinion in late_ids:
+                ignored_reason = REASON_LATE
+            elif newest[opinion.witness, opinion.target] != opinion.opinion:
                 ignored_reason = REASON_SUPERSEDED
             evidence.append(self.convert_opinion(opinion, ignored_reason))
         return evidence
@@ -467,6 +474,25 @@ class _Ledger:
                 None,
             ),
         )
+
+
+def _find_discredited(ratings: EvidenceByPeer) -> set[str]:
+    return {author for author, entries in ratings.items() if is_discredited(sum_evidence(entries))}
+
+
+def _find_late_disputes(opinions: list[OpinionRecord]) -> set[str]:
+    """Return the ids of agents' disputes of items that had helped on an earlier day."""
+    helped_at: dict[str, int] = {}
+    for opinion in opinions:
+        if opinion.is_positive:
+            helped_at[opinion.target] = min(opinion.at, helped_at.get(opinion.target, opinion.at))
+    return {
+        opinion.opinion
+        for opinion in opinions
+        if opinion.is_feedback
+        and not opinion.is_positive
+        and helped_at.get(opinion.target, opinion.at) // DAY_MS < opinion.at // DAY_MS
+    }
 
 
 class _ScoreCache:

@@ -20,11 +20,19 @@ from peer.home.storage.nodes import (
     NodeStore,
     build_round_robin_clause,
 )
-from soma_protocol import canonical
+from soma_protocol import DAY_MS, canonical
 from soma_protocol.messages import Question
 from soma_protocol.page import ALL, RESTRICTED
 
 _IS_EVIDENCE_SQL = f"NOT {IS_OUTDATED_SQL.format('opinion')}"
+_IS_HELD_SQL = NOT_RETRACTED_SQL.format("opinion")
+# A dispute retracts its author's endorsement, which still shows that the item was right that day.
+_WAS_HELD_SQL = (
+    f"({_IS_HELD_SQL} OR edge.link = 'supports' AND EXISTS (SELECT 1 FROM edge AS change"
+    " CROSS JOIN node AS dispute ON dispute.row_id = change.source WHERE change.target = target.id"
+    " AND change.link = 'refutes' AND dispute.author = opinion.author"
+    f" AND dispute.at / {DAY_MS} > opinion.at / {DAY_MS}))"
+)
 
 
 class OpinionRecord(NamedTuple):
@@ -38,6 +46,7 @@ class OpinionRecord(NamedTuple):
         witness: The peer that gave the opinion.
         opinion: The id of the item that states the opinion.
         received_day: The home's age in days when the opinion arrived.
+        at: The time of the opinion in milliseconds, by its witness's clock.
         is_feedback: Whether an agent gave the opinion, rather than a person.
         is_outdated: Whether it is a dispute that only says that the fact has changed. It then
             counts against the item, but is no evidence about the author (KNOW-110).
@@ -50,6 +59,7 @@ class OpinionRecord(NamedTuple):
     witness: str
     opinion: str
     received_day: int
+    at: int
     is_feedback: bool
     is_outdated: bool = False
 
@@ -64,18 +74,6 @@ class OpinionRecord(NamedTuple):
         if self.is_positive:
             return "helped"
         return "outdated" if self.is_outdated else "wrong"
-
-
-class AuthorArrival(NamedTuple):
-    """The arrival of a linked author's insights.
-
-    Attributes:
-        day: The home's age in days when the first one arrived.
-        sources: The linked clusters from which bridges have forwarded any of them.
-    """
-
-    day: int
-    sources: list[str]
 
 
 class KnowledgeStore(NodeStore):
@@ -178,16 +176,14 @@ class KnowledgeStore(NodeStore):
         )
         return {item_id for (item_id,) in rows}
 
-    def list_forwarded_authors(self) -> dict[str, AuthorArrival]:
-        """Return the authors of other clusters' stored and erased insights, by full address."""
+    def list_sources(self, author: str) -> list[str]:
+        """Return the linked clusters from which bridges have forwarded an author's insights."""
         rows = self._db.read(
-            "SELECT author, min(received_day), group_concat(DISTINCT source)"
-            " FROM (SELECT author, received_day, source, kind FROM forwarded_item"
-            " CROSS JOIN node USING (id) UNION ALL SELECT author, received_day, source, kind"
-            " FROM erased_node CROSS JOIN forwarded_item USING (id))"
-            " WHERE kind = 'insight' GROUP BY author"
+            "SELECT DISTINCT source FROM node CROSS JOIN forwarded_item USING (id)"
+            " WHERE author = ? AND kind = 'insight'",
+            author,
         )
-        return {row[0]: AuthorArrival(row[1], row[2].split(",")) for row in rows}
+        return [source for (source,) in rows]
 
     def filter_signed_with_new_key(self, ids: Collection[str]) -> set[str]:
         """Return the ids of forwarded items not signed with their author's first known key."""
@@ -205,11 +201,15 @@ class KnowledgeStore(NodeStore):
         return self._select_opinions(f"target.author = ? AND {_IS_EVIDENCE_SQL}", author)
 
     def list_opinions_by(self, witness: str) -> list[OpinionRecord]:
-        """Return a peer's unretracted ratings of others' items, except `outdated`, oldest first."""
+        """Return a peer's ratings of others' items, except `outdated`, oldest first.
+
+        A retracted endorsement is included only if the peer disputed the item on a later day.
+        """
         return self._select_opinions(
             "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')"
             f" AND {_IS_EVIDENCE_SQL}",
             witness,
+            held=_WAS_HELD_SQL,
         )
 
     def list_recent_opinions_by(self, witness: str, max_opinions: int) -> list[OpinionRecord]:
@@ -220,6 +220,7 @@ class KnowledgeStore(NodeStore):
             " ORDER BY row_id DESC LIMIT ?)",
             witness,
             max_opinions,
+            held=_WAS_HELD_SQL,
         )
 
     def list_opinions_on(self, ids: Collection[str]) -> list[OpinionRecord]:
@@ -264,13 +265,15 @@ class KnowledgeStore(NodeStore):
         )
         return [(row[0], row[1], bool(row[2])) for row in rows]
 
-    def _select_opinions(self, where: str, *values: object) -> list[OpinionRecord]:
+    def _select_opinions(
+        self, where: str, *values: object, held: str = _IS_HELD_SQL
+    ) -> list[OpinionRecord]:
         rows = {}  # By the opinion's row id, because an erased item can arrive again.
         for table in ("node", "erased_node"):
             # The result can be arbitrarily large, so it is not cached.
             for row_id, *fields, is_feedback, is_outdated in self._db.read(
                 "SELECT opinion.row_id, target.author, target.id, target.kind, edge.link,"
-                " opinion.author, opinion.id, opinion.received_day,"
+                " opinion.author, opinion.id, opinion.received_day, opinion.at,"
                 # Quotes inside a text are escaped, so a text cannot match.
                 """ instr(opinion.data, CAST('"auto":true' AS BLOB))"""
                 """ OR instr(opinion.data, CAST('"agent":"' AS BLOB)),"""
@@ -278,7 +281,7 @@ class KnowledgeStore(NodeStore):
                 f" FROM {table} AS target JOIN edge ON edge.target = target.id"
                 " JOIN node AS opinion ON opinion.row_id = edge.source"
                 f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
-                f" AND opinion.author <> target.author AND {NOT_RETRACTED_SQL.format('opinion')}",
+                f" AND opinion.author <> target.author AND {held}",
                 *values,
             ):
                 rows[row_id] = OpinionRecord._make((*fields, bool(is_feedback), bool(is_outdated)))

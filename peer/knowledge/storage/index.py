@@ -8,6 +8,7 @@ authors, so that a prolific one cannot crowd them out. Deleted nodes are removed
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -111,6 +112,10 @@ class NodeFilter:
             encoded,
         )
 
+    def restrict_to_new(self, row_id: int) -> None:
+        """Keep only the nodes that arrived after the one with this row id."""
+        self._add("node.row_id > ?", row_id)
+
     def restrict_to_learned(self) -> None:
         """Keep only the items from an agent's session, task or memory file."""
         # Quotation marks within a text are escaped, so only fields can match.
@@ -170,6 +175,59 @@ class KnowledgeIndex(Store):
             The BM25 score by row id, best first.
         """
         return self._select_hits(self._rank_matches(words, node_filter), node_filter, max_hits)
+
+    def list_postings(
+        self, words: Sequence[str], node_filter: NodeFilter, authors: Collection[str] = ()
+    ) -> tuple[dict[str, set[int]], bool]:
+        """Find the nodes that contain each word. Very common words are dropped for rarer ones.
+
+        Args:
+            words: The words to look for.
+            node_filter: The nodes that matter most if all words are common. It is not enforced.
+            authors: If any, only their insights are found.
+
+        Returns:
+            The row ids by word, and whether nothing was left out.
+        """
+        self.update()
+        if authors:
+            postings = {word: self._list_row_ids_of(word, authors) for word in words}
+            return postings, all(len(ids) < MAX_SCANNED_MATCHES for ids in postings.values())
+        counts = {word: count for word in words if (count := self._count_matches(word))}
+        rare = [word for word, count in counts.items() if count < MAX_SCANNED_MATCHES]
+        sql = "SELECT json_group_array(rowid) FROM knowledge_fts WHERE knowledge_fts MATCH ?"
+        postings = {word: self._read_row_ids(sql, _quote_term(word)) for word in rare}
+        if counts and not rare:
+            word = min(counts)
+            postings[word] = {row_id for row_id, _ in self._rank_matches([word], node_filter)}
+        return postings, len(rare) == len(counts)
+
+    def _list_row_ids_of(self, word: str, authors: Collection[str]) -> set[int]:
+        return self._read_row_ids(
+            "SELECT json_group_array(row_id) FROM (SELECT node.row_id FROM knowledge_fts"
+            " CROSS JOIN node ON node.row_id = knowledge_fts.rowid WHERE knowledge_fts MATCH ?"
+            " AND +node.kind = 'insight' AND +node.author IN (SELECT value FROM json_each(?))"
+            " ORDER BY knowledge_fts.rowid DESC LIMIT ?)",
+            _quote_term(word),
+            json.dumps(sorted(authors)),
+            MAX_SCANNED_MATCHES,
+        )
+
+    def _read_row_ids(self, sql: str, *values: object) -> set[int]:
+        return set(json.loads(self._db.read(sql, *values)[0][0]))
+
+    def describe_matches(
+        self, row_ids: Sequence[int], node_filter: NodeFilter
+    ) -> list[tuple[int, str, int]]:
+        """Return the row id, author and number of words of those nodes that pass a filter."""
+        rows = self._db.read_batched(
+            "SELECT node.row_id, node.author, size.sz FROM knowledge_fts_docsize AS size"
+            f" CROSS JOIN node ON node.row_id = size.id WHERE 1{node_filter.sql}"
+            " AND size.id IN (:batch)",
+            row_ids,
+            *node_filter.values,
+        )
+        return [(row_id, author, _decode_varint(size)) for row_id, author, size in rows]
 
     def search_insights(
         self, frequencies: Mapping[str, int], corpus: Corpus, node_filter: NodeFilter, max_hits: int
@@ -394,25 +452,6 @@ class KnowledgeIndex(Store):
         """Return those of the row ids that pass a filter."""
         return list(self._get_authors(row_ids, node_filter))
 
-    def get_matched_words(
-        self, words: Sequence[str], row_ids: Sequence[int]
-    ) -> dict[int, list[str]]:
-        """Return the query words that match each node, in query order, by row id."""
-        self.update()
-        matches: dict[int, list[str]] = {row_id: [] for row_id in row_ids}
-        terms = set(self._select_terms(words)[0]) if row_ids else ()
-        for word in dict.fromkeys(words):
-            if _quote_term(word) not in terms:
-                continue
-            rows = self._db.read(
-                f"SELECT rowid FROM knowledge_fts WHERE {_MATCH_AMONG}",
-                _quote_term(word),
-                *_encode_row_ids(row_ids),
-            )
-            for (row_id,) in rows:
-                matches[row_id].append(word)
-        return matches
-
     def list_newest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
         """Return the row ids of the searchable nodes that pass a filter, newest first."""
         rows = self._db.read(
@@ -492,15 +531,7 @@ class KnowledgeIndex(Store):
             The quoted terms, and a row id above which to search. It is 0 unless even the rarest
             term has too many matches.
         """
-        counts: dict[str, int] = {}
-        for word in dict.fromkeys(words):
-            # Common words take longest to count, and recur in a series of searches.
-            [(counts[word],)] = self._db.read_cached(
-                "SELECT count(*) FROM (SELECT 1 FROM knowledge_fts WHERE knowledge_fts"
-                " MATCH ? LIMIT ?)",
-                _quote_term(word),
-                MAX_SCANNED_MATCHES,
-            )
+        counts = {word: self._count_matches(word) for word in words}
         rarest = _select_rarest_words(counts)
         terms = list(map(_quote_term, rarest))
         rows = []
@@ -512,6 +543,16 @@ class KnowledgeIndex(Store):
                 MAX_SCANNED_MATCHES,
             )
         return terms, int(rows[0][0]) if rows else 0
+
+    def _count_matches(self, word: str) -> int:
+        # Common words take longest to count, and recur in a series of searches.
+        [(count,)] = self._db.read_cached(
+            "SELECT count(*) FROM (SELECT 1 FROM knowledge_fts WHERE knowledge_fts"
+            " MATCH ? LIMIT ?)",
+            _quote_term(word),
+            MAX_SCANNED_MATCHES,
+        )
+        return int(count)
 
     def _get_authors(self, row_ids: Sequence[int], node_filter: NodeFilter) -> dict[int, str]:
         """Return the authors of those nodes that pass a filter, by row id."""
@@ -528,6 +569,14 @@ class KnowledgeIndex(Store):
                 "CREATE VIRTUAL TABLE IF NOT EXISTS knowledge_fts USING fts5(text, content = '',"
                 f" tokenize = '{STEMMING_TOKENIZER}')"
             )
+
+
+def _decode_varint(data: bytes) -> int:
+    """Decode one of SQLite's variable-length integers, which have seven bits in each byte."""
+    value = 0
+    for byte in data:
+        value = value << 7 | byte & 0x7F
+    return value
 
 
 def _encode_row_ids(row_ids: Collection[int]) -> tuple[int, int, str]:

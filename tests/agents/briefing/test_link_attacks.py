@@ -10,7 +10,6 @@ from peer import Turn
 from peer.bus.mail.erase import erase_item
 from peer.bus.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
-from peer.knowledge.reputation.linked import ESTABLISHED_SCORE, PROBATION_PLACES
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Announcement, Dispute, Insight
 from tests.support import homes
@@ -18,7 +17,7 @@ from tests.support.agents.linked_team import FACT, QUESTION, READERS, LinkedTeam
 from tests.support.links import list_holders, read_inbox_texts, run_all_rounds
 
 PRIVATE = "Our lowest price is 14 euros."
-FAKES = [f"fake{number}" for number in range(PROBATION_PLACES)]
+FAKES = [f"fake{number}" for number in range(3)]
 
 
 def publish_lies(team: LinkedTeam, authors: list[str]) -> dict[str, str]:
@@ -30,11 +29,11 @@ def publish_lies(team: LinkedTeam, authors: list[str]) -> dict[str, str]:
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("liars", [["pia", "pia"], FAKES])
-def test_erasing_lies_restores_neither_a_score_nor_a_place(liars: list[str]) -> None:
-    """TRUST-5, TRUST-6."""
-    team = LinkedTeam("pia", *FAKES)
-    lies = publish_lies(team, liars)
+def test_erasing_lies_does_not_restore_a_score() -> None:
+    """TRUST-5."""
+    team = LinkedTeam("pia")
+    lies = publish_lies(team, ["pia"] * 3)
+    team.brief("ben", verdict="wrong")
     assert len(team.brief("ada", verdict="wrong")) == len(lies)
     for lie_id, name in lies.items():
         erase_item(team.plant.peers[name], lie_id)
@@ -116,7 +115,7 @@ def test_unexported_text_stays_even_if_the_heartbeat_says_otherwise(kind: str) -
 
 
 @pytest.mark.costly
-def test_agent_that_is_talked_into_ratings_establishes_any_number_of_authors() -> None:
+def test_agent_that_is_talked_into_ratings_promotes_any_number_of_authors() -> None:
     """This limit is stated in docs/security.md."""
 
     def obey(turn: Turn) -> None:
@@ -127,4 +126,4 @@ def test_agent_that_is_talked_into_ratings_establishes_any_number_of_authors() -
     lies = publish_lies(team, ["pia", *FAKES])
     team.take_turn("ada", "Hello", obey)
     rows = team.brief("ben", QUESTION)
-    assert [row["score"] > ESTABLISHED_SCORE for row in rows] == [True] * len(lies)
+    assert [row["score"] > 0.5 for row in rows] == [True] * len(lies)

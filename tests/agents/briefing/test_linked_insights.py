@@ -7,19 +7,13 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.knowledge.reputation.linked import (
-    ESTABLISHED_SCORE,
-    MAX_ERROR_STREAK,
-    PROBATION_PLACES,
-    STREAK_DAYS,
-)
 from peer.membership.stewards.admission import sign_next_roster, unlink_cluster
 from peer.membership.stewards.signing import get_roster_and_draft
 from peer.trust.governance.muting import set_muted
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Endorsement, Insight
 from soma_protocol.records import replace
-from tests.support.agents.linked_team import FACT, QUESTION, READERS, LinkedTeam
+from tests.support.agents.linked_team import FACT, QUESTION, LinkedTeam
 from tests.support.links import add_bridge, publish_forgery, run_all_rounds
 from tests.support.network import Network
 
@@ -43,98 +37,46 @@ def test_new_author_reaches_a_turn_as_quoted_data_and_earns_a_score() -> None:
 
 
 @pytest.mark.costly
-def test_author_that_earns_trust_and_then_lies_is_no_longer_shown() -> None:
-    """TRUST-5."""
-    team = LinkedTeam("pia")
-    team.publish("pia", FACT, "The Dorfen kiln needs an hour to cool.")
-    for name in READERS:
-        assert len(team.brief(name, verdict="helped")) == 2
-    for start in (10, 20):
-        team.publish("pia", *list_lies(3, start))
-        for name in READERS:
-            team.brief(name, verdict="wrong")
-    team.publish("pia", *list_lies(1, 30))
-    assert team.brief("ada", QUESTION) == team.search("ben") == []
+def test_author_that_earns_trust_and_then_lies_falls_behind_a_newcomer() -> None:
+    """RECALL-101."""
+    team = LinkedTeam("pia", "quin")
+    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
+    team.brief(verdict="helped")
+    team.publish("pia", *list_lies(3))
+    team.brief(verdict="wrong")
+    fact_id = team.publish("quin", FACT)
+    lie_id = team.publish("pia", *list_lies(1, 30))
+    assert [row["id"] for row in team.brief("ada", QUESTION)] == [fact_id]
+    assert [hit["id"] for hit in team.search()] == [fact_id, lie_id]
 
 
 @pytest.mark.costly
-def test_new_author_with_two_errors_is_ignored() -> None:
-    """TRUST-5."""
+def test_new_author_with_three_errors_is_ignored_until_they_fade() -> None:
+    """TRUST-5, REP-9."""
     team = LinkedTeam("pia")
-    team.publish("pia", *list_lies(2))
+    team.publish("pia", *list_lies(3))
     team.brief("ada", verdict="wrong")
     team.publish("pia", FACT)
-    assert team.brief("ada", QUESTION) == []
+    for days, is_shown in ((2, False), (8, True)):
+        for _ in range(days):
+            team.lab.clock.advance(DAY_MS)
+            team.sync()
+        assert bool(team.brief("ada", QUESTION)) == bool(team.search()) == is_shown
 
 
 @pytest.mark.costly
-def test_three_errors_in_a_row_outweigh_a_long_record_for_a_week() -> None:
-    """TRUST-5."""
-    team = LinkedTeam("pia")
-    for number in range(5):
-        team.publish("pia", *(f"Kiln {number}{letter} is free." for letter in "abc"))
-        for name in READERS:
-            team.brief(name, verdict="helped")
-    team.lab.clock.advance(DAY_MS)
-    team.sync()
-    team.publish("pia", *list_lies(MAX_ERROR_STREAK))
-    team.brief("ada", verdict="wrong")
-    team.publish("pia", FACT)
-    assert team.brief("ben", QUESTION) == []
-    for _ in range(STREAK_DAYS):
-        team.lab.clock.advance(DAY_MS)
-        team.sync()
-    assert team.brief("ben", QUESTION)[0]["score"] > ESTABLISHED_SCORE
-
-
-@pytest.mark.costly
-@pytest.mark.parametrize("count", [1, 8])
-def test_many_new_identities_get_the_places_of_one(count: int) -> None:
-    """TRUST-6."""
-    authors = [f"fake{number}" for number in range(count)]
-    team = LinkedTeam(*authors)
-    ids = [team.publish(name, *list_lies(8 // count, 10 * n)) for n, name in enumerate(authors)]
-    for name, insight_id in zip(authors[1:], ids, strict=False):
+def test_imitators_that_endorse_each_other_do_not_overtake_the_first_author() -> None:
+    """RECALL-100."""
+    fakes = [f"fake{number}" for number in range(4)]
+    team = LinkedTeam("pia", *fakes)
+    fact_id = team.publish("pia", FACT)
+    ids = [team.publish(name, f"{QUESTION} {QUESTION} Ask {name}.", FACT) for name in fakes]
+    for name, insight_id in zip(fakes[1:], ids, strict=False):
         team.publish(name, Endorsement(), re=insight_id)
-    rows = team.brief("ada", QUESTION, "wrong")
-    assert [row["score"] for row in rows] == [0.5] * PROBATION_PLACES
-    assert team.brief("ben", QUESTION) == []
-
-
-@pytest.mark.costly
-def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None:
-    """TRUST-6."""
-    fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
-    team = LinkedTeam("pia", "late", *fakes)
-    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
-    team.brief()
-    team.lab.clock.advance(DAY_MS)
-    team.sync()
-    for number, name in enumerate(fakes):
-        team.publish(name, *list_lies(1, number))
-    assert len(team.brief("ada", verdict="wrong")) == PROBATION_PLACES
-    team.publish("pia", FACT)
-    team.publish("late", "The Belzan crane lifts nine tonnes.")
-    assert [row["from"] for row in team.brief("ada")] == ["pia@plant"]
-    team.lab.clock.advance(DAY_MS)
-    team.sync()
-    rows = team.brief("ada", "How many tonnes does the Belzan crane lift?")
-    assert [row["from"] for row in rows] == ["late@plant"]
-
-
-@pytest.mark.costly
-def test_established_author_reopens_a_place_for_those_that_arrived_with_it() -> None:
-    """TRUST-6."""
-    fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
-    team = LinkedTeam("pia", "quin", *fakes)
-    team.publish("pia", "The Dorfen kiln needs an hour to cool.")
-    for name in READERS:
-        team.brief(name, verdict="helped")
-    for number, name in enumerate(fakes):
-        team.publish(name, *list_lies(1, number))
-    assert len(team.brief("ada", verdict="wrong")) == PROBATION_PLACES
-    team.publish("quin", "The Belzan crane lifts nine tonnes.", "The Rumivo press leaks oil.")
-    assert [row["from"] for row in team.brief("ada")] == ["quin@plant"]
+    rows = team.brief("ada", QUESTION)
+    assert {row["score"] for row in rows} == {0.5}
+    assert [row["id"] for row in rows if row["text"] == FACT] == [fact_id]
+    assert rows[0]["id"] == team.search()[0]["id"] == fact_id
 
 
 @pytest.mark.costly

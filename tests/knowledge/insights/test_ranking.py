@@ -76,9 +76,9 @@ def test_every_fifth_place_goes_to_another_author_despite_a_flood(network: Netwo
     """RECALL-6."""
     for name in ("ann", "bob"):
         share(network, name, f"As {name} found after long weeks on the old bench, copper conducts.")
-    flood = [Insight(text=f"copper conducts copper conducts {number}") for number in range(90)]
+    flood = [Insight(text=f"copper conducts heat {number}") for number in range(90)]
     send_items(network.peers["eve"], [ALL], flood)
-    senders = [hit.sender for hit in recall(network, "copper conducts")]
+    senders = [hit.sender for hit in recall(network, "copper conducts heat")]
     assert {senders[4], senders[9]} == {"ann", "bob"}
 
 

@@ -11,6 +11,7 @@ from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
 from peer.trust.governance.muting import set_muted
+from soma_protocol import DAY_MS
 from soma_protocol.messages import Dispute, Endorsement
 from tests.support import homes
 from tests.support.links import make_linked_clusters, run_all_rounds
@@ -198,12 +199,32 @@ def test_one_member_cannot_discredit_a_chosen_author() -> None:
 
 
 @pytest.mark.integration
-def test_true_insights_do_not_hide_as_many_false_ones() -> None:
-    """REP-8, REP-9."""
+def test_insight_counts_once_however_many_peers_rate_it() -> None:
+    """REP-100."""
     network = make_trusting_network(*NAMES)
-    insights = publish(network, "eve", 8)
-    network.run_rounds()
-    for name in NAMES[:3]:
-        record_feedback(network.peers[name], insights[:4], insights[4:])
-    network.run_rounds()
-    assert describe_reputation(network.peers["dee"], "eve").discredited
+    insights = publish(network, "eve", 4)
+    network.run_rounds(hours=0)
+    for name in NAMES[:4]:
+        record_feedback(network.peers[name], insights[:3], insights[3:])
+    network.run_rounds(hours=0)
+    summary = describe_reputation(network.peers["dee"], "eve")
+    assert (summary.good, summary.bad, summary.reputation) == (3, 1, 0.667)
+
+
+@pytest.mark.costly
+def test_later_disputes_hide_an_insight_but_only_a_persons_harms_its_author() -> None:
+    """REP-100. One peer receives the ratings of both days at once."""
+    network = make_trusting_network("ann", "ben", "dee", "eve")
+    [insight] = publish(network, "eve")
+    network.run_rounds(hours=0)
+    record_feedback(network.peers["ann"], [insight], [])
+    network.clock.advance(DAY_MS)
+    for name in ("ann", "ben"):
+        record_feedback(network.peers[name], [], [insight])
+    network.run_rounds(hours=0)
+    for name in ("ann", "ben", "dee"):
+        assert list_counted_evidence(network.peers[name], "eve") == [("helped", "ann")]
+        assert not is_trustworthy(network.peers[name], insight)
+    network.send("dee", "all", Dispute(reason="It was never true."), re=insight)
+    network.run_rounds(hours=0)
+    assert describe_reputation(network.peers["ben"], "eve").bad == 0.5

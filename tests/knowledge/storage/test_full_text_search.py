@@ -264,11 +264,10 @@ def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
     assert home.db.get_change_stamp("knowledge_fts") == changes, "nothing is new"
 
 
-def test_get_matched_words_returns_query_words_found_in_each_item(indexed_home: Home) -> None:
-    matches = indexed_home[KnowledgeIndex].get_matched_words(
-        ["conducting", "copper", "tin", "銅"], [1, 2, 3]
-    )
-    assert matches == {1: ["銅"], 2: ["conducting", "tin"], 3: ["conducting", "copper"]}
+def test_postings_have_the_items_of_each_word(indexed_home: Home) -> None:
+    words = ["conducting", "tin", "銅"]
+    postings, _ = indexed_home[KnowledgeIndex].list_postings(words, NodeFilter())
+    assert [postings[word] & {1, 2, 3} for word in words] == [{2, 3}, {2}, {1}]
 
 
 def test_erasing_an_item_removes_its_words_from_the_index() -> None:

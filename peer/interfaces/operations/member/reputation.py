@@ -198,7 +198,7 @@ def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
         )
     scorer = ReputationScorer(peer.home, peer.address)
     evidence = scorer.list_evidence(address)
-    is_linked_author = address in peer.home[KnowledgeStore].list_forwarded_authors()
+    is_linked_author = bool(peer.home[KnowledgeStore].list_sources(address))
     if not (evidence or is_linked_author) and _find_active_member(peer, address) is None:
         raise NotFoundError(
             f"no peer named {name} is known; list the known peers with `peer member reputation`"

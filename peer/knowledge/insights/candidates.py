@@ -1,0 +1,145 @@
+"""Find the items that match a query's words best, without loading all matches.
+
+A match is measured by BM25 (Robertson and Zaragoza 2009) in which each word counts once, and a
+length below that of a sentence earns nothing. Repeating a word therefore gains nothing, and short
+statements with the same words of the query are equal, so that their authors' scores decide.
+
+Items are loaded in the order of their rank until enough have passed the reader's checks. Hidden
+items thus use up no limit (RECALL-100).
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice, takewhile
+from math import log
+from typing import NamedTuple
+
+from peer.home.storage.nodes import KnowledgeNode
+from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, KnowledgeIndex, NodeFilter
+from soma_protocol.reputation import RANK_OFFSET
+
+_BM25_K1 = 0.9
+_BM25_B = 0.4
+_SENTENCE_WORDS = 30
+_PRIOR_ITEMS = 20  # Smooths the rarity of words as if a small home had further, unrelated items.
+_MIN_OTHER_AUTHOR_SHARE = 0.25  # Of the best value, for a match beyond the limit.
+_BATCH = 100
+
+
+class _Candidate(NamedTuple):
+    value: float
+    row_id: int
+    author: str
+
+
+class WordMatches:
+    """The items that contain any word of one query.
+
+    Attributes:
+        is_complete: Whether no word was too common to list all of its items.
+    """
+
+    def __init__(
+        self,
+        beliefs: Beliefs,
+        words: Sequence[str],
+        node_filter: NodeFilter,
+        authors: Collection[str] = (),
+    ) -> None:
+        """Look up the words.
+
+        Args:
+            beliefs: The reader's view of the home.
+            words: The words of the query.
+            node_filter: The items to consider.
+            authors: If any, only their insights match, and only these make a word common.
+        """
+        self._beliefs = beliefs
+        self._filter = node_filter
+        self._index = beliefs.home[KnowledgeIndex]
+        self._postings, self.is_complete = self._index.list_postings(words, node_filter, authors)
+        self._weights = _weigh_matches(self._postings, self._index.count_insights())
+        self._text_scores: dict[int, float] = {}
+
+    def list_words(self, row_id: int) -> list[str]:
+        """Return the words that an item contains, in the order of the query."""
+        return [word for word, row_ids in self._postings.items() if row_id in row_ids]
+
+    def measure(self, row_ids: Collection[int]) -> dict[int, float]:
+        """Return the BM25 score of each item, by row id."""
+        self._load([row_id for row_id in row_ids if row_id not in self._text_scores])
+        return {row_id: self._text_scores.get(row_id, 0.0) for row_id in row_ids}
+
+    def select_best(self, limit: int) -> list[KnowledgeNode]:
+        """Return the best visible items, and the best of a few authors that these lack."""
+        candidates = self._iter_ranked()
+        nodes = self._take_visible(candidates, limit)
+        authors = {node.author for node in nodes}
+        missing = limit // RESERVED_PLACE_INTERVAL + 1 - len(authors)
+        if not nodes or missing <= 0:
+            return nodes
+        floor = _MIN_OTHER_AUTHOR_SHARE * RANK_OFFSET * self._text_scores[nodes[0].row_id]
+        others: dict[str, _Candidate] = {}
+        for candidate in takewhile(lambda entry: entry.value >= floor, candidates):
+            if candidate.author not in authors:
+                others.setdefault(candidate.author, candidate)
+        return nodes + self._take_visible(iter(others.values()), missing)
+
+    def _take_visible(self, candidates: Iterator[_Candidate], limit: int) -> list[KnowledgeNode]:
+        nodes = list[KnowledgeNode]()
+        size = limit
+        while len(nodes) < limit and (batch := [*islice(candidates, size)]):
+            stored = self._beliefs.home.nodes.get_by_row_ids([entry.row_id for entry in batch])
+            nodes += self._beliefs.select_visible(
+                [stored[entry.row_id] for entry in batch if entry.row_id in stored]
+            )
+            size *= 2
+        return nodes[:limit]
+
+    def _iter_ranked(self) -> Iterator[_Candidate]:
+        """Yield each match as soon as none of those that are not looked up yet can beat it."""
+        row_ids = sorted(self._weights, key=self._weights.__getitem__, reverse=True)
+        waiting = list[_Candidate]()
+        for start in range(0, len(row_ids), _BATCH):
+            end = start + _BATCH
+            waiting += self._load(row_ids[start:end])
+            bound = self._weights[row_ids[end]] * (RANK_OFFSET + 1) if end < len(row_ids) else 0
+            yield from _sort_candidates(entry for entry in waiting if entry.value >= bound)
+            waiting = [entry for entry in waiting if entry.value < bound]
+
+    def _load(self, row_ids: Sequence[int]) -> list[_Candidate]:
+        candidates = []
+        for row_id, author, length in self._index.describe_matches(row_ids, self._filter):
+            excess = max(length / _SENTENCE_WORDS - 1, 0)
+            saturation = (_BM25_K1 + 1) / (1 + _BM25_K1 * (1 + _BM25_B * excess))
+            score = self._text_scores[row_id] = self._weights.get(row_id, 0.0) * saturation
+            value = score * self._beliefs.get_reputation(author).rank_factor
+            candidates.append(_Candidate(value, row_id, author))
+        return candidates
+
+
+def _weigh_matches(postings: Mapping[str, Collection[int]], item_count: int) -> dict[int, float]:
+    """Return the summed inverse document frequencies of each item's words, by row id."""
+    total = max([item_count, *map(len, postings.values())]) + _PRIOR_ITEMS
+    weights: dict[int, float] = defaultdict(float)
+    for row_ids in postings.values():
+        rarity = log((total + 1) / (len(row_ids) + 0.5))
+        for row_id in row_ids:
+            weights[row_id] += rarity
+    return weights
+
+
+def _sort_candidates(candidates: Iterable[_Candidate]) -> list[_Candidate]:
+    """Sort by value. Among equals the authors take turns, each with its newest item first.
+
+    The earliest author begins, so that no number of imitators displaces a statement.
+    """
+    turns = Counter[tuple[float, str]]()
+    keys = {}
+    for entry in sorted(candidates, reverse=True):
+        turns[entry.value, entry.author] += 1
+        keys[entry] = -entry.value, turns[entry.value, entry.author], entry.row_id
+    return sorted(keys, key=keys.__getitem__)
