@@ -39,7 +39,7 @@ from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller, refuse_restricted_action
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
-from peer.home.text import TypedRow
+from peer.home.text import TypedRow, format_timestamp
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -438,6 +438,22 @@ class RestrictedTurn(Turn[Any]):
         if not (message_id and self.messages[0].id.startswith(message_id)):
             refuse_restricted_action()
         return self.messages[0].text
+
+    def search(self, query: str) -> list[SearchResult]:
+        """Return the exported insights that match the question, whatever the query is."""
+        now_s = int(self.now.timestamp())
+        return [
+            SearchResult(
+                id=row.id,
+                kind="insight",
+                sender=row.sender,
+                at=format_timestamp((now_s - row.age_s) * 1000),
+                age_s=row.age_s,
+                text=row.text,
+                is_part=False,
+            )
+            for row in self.briefing.insights
+        ]
 
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Discard the summary, or raise `HumanNeededError` for a follow-up."""

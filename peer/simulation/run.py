@@ -61,12 +61,11 @@ from peer.simulation.scenario import (
 )
 from peer.simulation.scenario_file import open_scenario
 from peer.simulation.stand_ins import SimulatedServices, load_service
-from soma_protocol import canonical, limits
+from soma_protocol import canonical, limits, records
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
 from soma_protocol.page import ALL
-from soma_protocol.records import replace
 
 DELIVERY_MS = 1_000  # From a write to the tick that it causes.
 BRIDGE_DELAY_MS = 60_000  # A bridge collects the publications of this time in one tick.
@@ -277,7 +276,7 @@ class _Simulation:
                 answer_linked=group.answer_linked,
                 answer_files=tuple(group.answer_files),
             )
-            config = replace(config, confirmed_runner=config.runner)
+            config = records.replace(config, confirmed_runner=config.runner)
             nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config))
             nodes[-1].function = function
             if group.connections:

@@ -375,10 +375,10 @@ def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
     }
     for row in briefing.insights:
         if row.score is None and row.id not in shown_ids:
-            yield _format_insight(row)
+            yield format_insight(row)
     if linked := [row for row in briefing.insights if row.score is not None]:
         yield _LINKED_NOTICE
-        yield from map(_format_insight, linked)
+        yield from map(format_insight, linked)
 
 
 def _format_memories(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
@@ -404,7 +404,8 @@ def _format_record(row: TopicRecord) -> str:
     return f"{row.topic} ({', '.join(counts)})"
 
 
-def _format_insight(row: TurnInsight) -> str:
+def format_insight(row: TurnInsight) -> str:
+    """Return an insight as quoted data, with its author and age."""
     score = f" (score {row.score:.2f})" if row.score is not None else ""
     age = format_insight_age(row.age_s)
     return quote_untrusted(f"{row.id[:8]} from {row.sender}{score}, {age}: {row.text}")

@@ -5,6 +5,7 @@
     launcher   A tick's work for an agent, and the start of the process.
     __main__   The entry point of that process.
     context    The running turn: its environment, its log, and the reasons to stop it.
+    restricted The same for a turn that answers a linked cluster.
     identity   The variables with which a process acts as the agent in a turn.
     command    The runner for a command or a Python function (`peer.interfaces.api.function`).
     check      The entry point of a routine's check (`peer.agents.routines.checks`).

@@ -9,6 +9,7 @@ model takes part in these decisions, which the modules make in this order:
     senders     The messages of sandboxed agents that wait for the owner's acceptance.
     outcomes    The answers that a turn waits for, and its one continuation.
     limits      The pauses and daily limits that keep a turn from starting.
+    linked      The questions of linked clusters, each of which gets one restricted turn.
 
 Extensions take part through `hooks`.
 
