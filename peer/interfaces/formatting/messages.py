@@ -38,6 +38,18 @@ OPINION_LABELS = {
     "outdates": "calls it outdated",
     "supersedes": "replaced it",
 }
+HIDDEN_LABELS = {
+    "not-yet-valid": "it does not apply yet",
+    "expired": "it has expired",
+    "superseded": "its author has replaced it",
+    "retracted": "its author has retracted it",
+    "untrusted": "its author is not trusted",
+    "discredited": "its author was wrong too often",
+    "outdated": "it was rated as outdated",
+    "disputed": "it was rated as wrong",
+    "unverified": "its author cannot be verified",
+    "outranked": "an equal match has a better author",
+}
 PREVIEW_LINES = 6
 _DEFAULT_PRIORITY = 2
 
@@ -189,7 +201,8 @@ def format_insight(insight: InsightExplanation) -> list[str]:
 
 def format_search_hit(hit: RecallHit) -> list[str]:
     """Format a search hit with its author, certainty, matched terms, text and replacements."""
-    tags = [f"{hit.at[:10]}, {format_insight_age(hit.age_s)}", f"trust {hit.trust:g}"]
+    tags = [hit.at[:10] if hit.certainty is None else format_insight_age(hit.age_s)]
+    tags += [] if hit.reputation is None else [f"score {hit.reputation:.2f}"]
     if hit.certainty is not None:
         tags.insert(1, f"certainty {hit.certainty:g}")
     if hit.support or hit.disputes:
@@ -209,6 +222,8 @@ def format_search_hit(hit: RecallHit) -> list[str]:
         lines.append(f"    applies to {sanitize_line(', '.join(scope))}")
     lines += format_quoted_text(prefix_scope(hit.text, hit.paths))
     lines += format_caveats(hit.caveats)
+    if hit.hidden_reason and hit.state == "current":
+        lines.append(f"    hidden from briefings: {HIDDEN_LABELS[hit.hidden_reason]}")
     if len(hit.authors) > 1:
         lines.append(f"    also shared by {sanitize_line(', '.join(hit.authors[1:]))}")
     for row in hit.replaced_by:

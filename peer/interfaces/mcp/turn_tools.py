@@ -152,6 +152,7 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
             yield quote_untrusted(hit.id)
         else:
             written = f"{hit.at[:10]}, {format_insight_age(hit.age_s)}"
+            written += f", {hit.hidden_reason}" if hit.hidden_reason else ""
             yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {written}:"
         yield quote_untrusted(one_line(hit.text, _MAX_HIT_CHARS))
 

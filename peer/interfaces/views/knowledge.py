@@ -55,7 +55,7 @@ def search_knowledge(
         memory=partial(search_memory, peer),
         omitted_ids={cause.subject for cause in home[TurnStore].list_causes("pending")},
     )
-    return search.run(query, peer.progress)
+    return search.explain_hidden(peer, search.run(query, peer.progress))
 
 
 def _open_history(peer: LocalPeer) -> PathHistory | None:

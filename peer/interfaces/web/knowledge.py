@@ -9,7 +9,7 @@ from itertools import pairwise
 from peer.home.text import Row, format_insight_age
 from peer.home.validation import validate_topics
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.messages import OPINION_LABELS
+from peer.interfaces.formatting.messages import HIDDEN_LABELS, OPINION_LABELS
 from peer.interfaces.views.knowledge import open_provenance, search_knowledge
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
@@ -57,6 +57,7 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
         hits = search_knowledge(peer.local, search, hybrid=False).hits
     values: Row = {"query": query, "author": author, "hits": hits, "topics": {}, "open": []}
     values |= {"view": view, "activities": describe_activity(peer.local, [hit.id for hit in hits])}
+    values["hidden_labels"] = HIDDEN_LABELS
     if not (query or author or view):
         unanswered = _list_open_questions(peer)
         values |= {"open": unanswered, "topics": _count_topics(peer)}

@@ -14,6 +14,7 @@ from itertools import chain
 
 from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
 from peer.home.text import JsonModel
@@ -28,6 +29,7 @@ from peer.knowledge.hooks import (
 from peer.knowledge.insights import models, private_search, ranking
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
+from peer.knowledge.insights.trust import explain_withheld
 from peer.knowledge.insights.visibility import filter_by_squads
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
@@ -36,7 +38,7 @@ from peer.trust.governance.muting import filter_unmuted, list_muted
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.names import to_full_address
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
@@ -66,6 +68,11 @@ class RecallHit(models.KnowledgeItem):
         caveats: Warnings about removed paths.
         relevance: How well it matches; the best match by words has 1. None for a private record.
         reputation: Its author's score, from 0 to 1. None for a private record.
+        good: The evidence for its author, about 1 for each recent insight that was right.
+        bad: The evidence against. `reputation` is (good + 1) / (good + bad + 2).
+        hidden_reason: Why briefings leave an insight out however well it matches, or None: its
+            `state`, `untrusted`, `discredited`, `outdated`, `disputed`, `unverified` or
+            `outranked`.
         outranked_by: The id of an insight with the same `words` whose author's score is over 0.1
             higher. A briefing shows that one instead.
         is_reserved: Whether it is the best match of the team or of a proven author, and therefore
@@ -85,6 +92,9 @@ class RecallHit(models.KnowledgeItem):
     caveats: tuple[Caveat, ...] = ()
     relevance: float | None = None
     reputation: float | None = None
+    good: float | None = None
+    bad: float | None = None
+    hidden_reason: str | None = None
     outranked_by: str | None = None
     is_reserved: bool = False
 
@@ -238,6 +248,24 @@ class KnowledgeSearch:
             method="full-text" if matches.cosines is None else "hybrid",
         )
 
+    def explain_hidden(self, peer: LocalPeer, result: RecallResult) -> RecallResult:
+        """Return a result of `run` with the `hidden_reason` of each insight, given the reader."""
+        hits = [hit for hit in result.hits if hit.kind == Insight.kind]
+        ids = {item_id for hit in hits for item_id in (hit.id, hit.outranked_by) if item_id}
+        with self._home.db.pin_data_version():
+            nodes = [*self._home.nodes.get_many(ids).values()]
+            withheld = explain_withheld(peer, nodes, self._beliefs.evidence)
+        reasons: dict[str, str] = {}
+        for hit in hits:
+            if hit.state != "current":
+                reasons[hit.id] = hit.state
+            elif hit.id in withheld:
+                reasons[hit.id] = withheld[hit.id]
+            elif hit.outranked_by and hit.outranked_by not in withheld:
+                reasons[hit.id] = "outranked"
+        explained = (replace(hit, hidden_reason=reasons.get(hit.id)) for hit in result.hits)
+        return replace(result, hits=tuple(explained))
+
     def _find(self, query: Query, progress: Progress) -> _Matches:
         search_filter = self._build_filter(query)
         if self._squads is not None and self._home.nodes.has_squad_items():
@@ -337,6 +365,8 @@ class KnowledgeSearch:
             words=hit.words,
             relevance=round(hit.relevance, 5),
             reputation=round(hit.reputation.expectation, 3),
+            good=round(hit.reputation.good, 2),
+            bad=round(hit.reputation.bad, 2),
             outranked_by=hit.outranked_by,
             is_reserved=hit.is_reserved,
             similarity=None if cosine is None else round(cosine, 3),

@@ -10,7 +10,7 @@ for those of linked clusters. The rules, in order:
 2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
    compromised.
 3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
-4. The local peer, or its agent, has not disputed it.
+4. The local peer, or its agent, has not disputed it. Nor has a long-lived agent's owner.
 5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
    of those, so no single peer can suppress an insight for the others.
 
@@ -28,6 +28,8 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
+from typing import Literal
 
 from peer.home.agent_facts import is_agent_home, reads_linked_insights
 from peer.home.local_peer import LocalPeer
@@ -41,6 +43,8 @@ from peer.trust.governance.remote_members import ForwardedAuthors, list_open_lin
 from peer.trust.policy import Action, Verdict, allows, build_classifier, decide, list_writers
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
+
+Objection = Literal["untrusted", "discredited", "outdated", "disputed", "unverified"]
 
 
 def filter_trustworthy(
@@ -58,14 +62,34 @@ def filter_trustworthy(
     if not is_agent_home(peer.home):
         insights = [node for node in insights if not has_linked_input(node)]
     scorer = scorer or ReputationScorer(peer.home, peer.address)
+    return _apply_rules(
+        peer, scorer, action, insights, partial(_has_credible_writers, scorer, action)
+    )
 
-    def has_credible_writers(node: KnowledgeNode) -> bool:
-        writers = list_writers(node)
-        is_discredited = any(map(scorer.is_discredited, writers))
-        is_accepted = scorer.classifier.accepts(*writers, item_id=node.id)
-        return scorer.classifier.allows(action, *writers) and is_accepted and not is_discredited
 
-    return _apply_rules(peer, scorer, action, insights, has_credible_writers)
+def _has_credible_writers(scorer: ReputationScorer, action: Action, node: KnowledgeNode) -> bool:
+    writers = list_writers(node)
+    is_discredited = any(map(scorer.is_discredited, writers))
+    is_accepted = scorer.classifier.accepts(*writers, item_id=node.id)
+    return scorer.classifier.allows(action, *writers) and is_accepted and not is_discredited
+
+
+def explain_withheld(
+    peer: LocalPeer, insights: Sequence[KnowledgeNode], scorer: ReputationScorer
+) -> dict[str, Objection]:
+    """Return the reason for each insight that the rules keep out of briefings, by its id.
+
+    For a user's peer, these are the briefings of an own agent that reads linked insights and has
+    not rated them.
+    """
+    action = Action.SHOW_INSIGHT
+    linked = {node.author for node in insights if _is_linked(peer, node)}
+    admitted = _find_admitted_authors(scorer, linked)
+
+    def is_trusted(node: KnowledgeNode) -> bool:
+        return node.author in admitted or _has_credible_writers(scorer, action, node)
+
+    return _find_objections(peer, scorer, action, insights, is_trusted, for_turn=True)
 
 
 def filter_linked(
@@ -153,8 +177,24 @@ def _apply_rules(
     insights: Sequence[KnowledgeNode],
     has_trusted_author: Callable[[KnowledgeNode], bool],
 ) -> list[KnowledgeNode]:
+    objections = _find_objections(
+        peer, scorer, action, insights, has_trusted_author, for_turn=is_agent_home(peer.home)
+    )
+    return [insight for insight in insights if insight.id not in objections]
+
+
+def _find_objections(
+    peer: LocalPeer,
+    scorer: ReputationScorer,
+    action: Action,
+    insights: Sequence[KnowledgeNode],
+    has_trusted_author: Callable[[KnowledgeNode], bool],
+    *,
+    for_turn: bool,
+) -> dict[str, Objection]:
+    """Return the first rule that each insight fails, by its id. The others are left out."""
     if not insights:
-        return []
+        return {}
     insight_ids = [insight.id for insight in insights]
     opinions_by_id: dict[str, dict[str, OpinionRecord]] = defaultdict(dict)
     for opinion in scorer.filter_credible(peer.home[KnowledgeStore].list_opinions_on(insight_ids)):
@@ -164,26 +204,35 @@ def _apply_rules(
     classifier = scorer.classifier
     remote_authors = ForwardedAuthors(peer.home, classifier.roster, peer.clock.wall_ms())
 
-    def is_trustworthy(insight: KnowledgeNode) -> bool:
+    def is_decisive(dispute: OpinionRecord) -> bool:
+        if dispute.witness == peer.address and for_turn == is_agent_home(peer.home):
+            return True  # The reader's own.
+        is_by_person = for_turn and not dispute.is_feedback
+        return is_by_person and may_declare_rules(peer, dispute.witness, peer.address)
+
+    def find_objection(insight: KnowledgeNode) -> Objection | None:
         parties = map(classifier.classify, list_writers(insight))
-        if decide(action, parties) == Verdict.DENY or scorer.is_discredited(insight.author):
-            return False
+        if decide(action, parties) == Verdict.DENY:
+            return "untrusted"
+        if scorer.is_discredited(insight.author):
+            return "discredited"
         opinions = opinions_by_id[insight.id]
         if opinions and is_declared_rule(insight) and scorer.is_credible(insight.author):
             opinions = {name: entry for name, entry in opinions.items() if not entry.is_feedback}
-        if peer.address in opinions and not opinions[peer.address].is_positive:
-            return False
+        disputes = [opinion for opinion in opinions.values() if not opinion.is_positive]
         endorsements = [opinion for opinion in opinions.values() if opinion.is_positive]
         is_author_trusted = has_trusted_author(insight)
         if not is_author_trusted and all(opinion.is_feedback for opinion in endorsements):
-            return False
-        if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
-            return False
+            return "untrusted"
+        if len(disputes) > len(endorsements) + is_author_trusted or any(map(is_decisive, disputes)):
+            return "outdated" if all(entry.is_outdated for entry in disputes) else "disputed"
         if insight.id in forwarded_keys:
-            return not remote_authors.is_unverified(insight.id, insight.author)
-        return classifier.is_valid_signer(insight.author, keys.get(insight.id))
+            is_verified = not remote_authors.is_unverified(insight.id, insight.author)
+        else:
+            is_verified = classifier.is_valid_signer(insight.author, keys.get(insight.id))
+        return None if is_verified else "unverified"
 
-    return [insight for insight in insights if is_trustworthy(insight)]
+    return {node.id: objection for node in insights if (objection := find_objection(node))}
 
 
 def list_approved_ids(

@@ -81,18 +81,22 @@ def test_finish_rates_only_shown_insights_and_survives_a_crash(
 
 
 @pytest.mark.integration
-def test_engine_without_tools_reports_on_the_insights_in_its_prompt(peer: PeerCli) -> None:
+@pytest.mark.parametrize("line", ["WRONG", "OUTDATED"])
+def test_engine_without_tools_reports_on_the_insights_in_its_prompt(
+    peer: PeerCli, line: str
+) -> None:
     """TRUST-3."""
     insight_id = share(peer)
     peer.env["PEER_NAME"] = "core"
-    add_script_engine(peer, "mine", REPORTING_AGENT)
+    add_script_engine(peer, "mine", REPORTING_AGENT.replace("WRONG", line))
     text = "Preheat the copper furnace before casting"
     with open_local_peer(peer, "core") as local:
         task_id = submit.add_task(local, text).id
         run_slot(local, 0, make_task_runner(0))
     task = peer("task", "show", task_id, "--as", "core", "--json").json
     assert (task["state"], task["attempts"][0]["outcome"]) == ("failed", "gave_up")
-    assert list_evidence(peer) == [("wrong", insight_id)]
+    assert list_evidence(peer) == [("wrong", insight_id)] * (line == "WRONG")
+    assert peer("knowledge", "show", insight_id, "--json").json["outdated"] == (line == "OUTDATED")
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def browser(cli: PeerCli) -> Iterator[Browser]:
 def list_page_paths(browser: Browser) -> list[str]:
     """Return the path of every page, including an insight and a thread found through links."""
     paths = ["/", "/messages", "/messages/new", "/knowledge", "/network", "/spending"]
-    paths.append("/knowledge/graph")
+    paths += ["/knowledge/graph", "/knowledge?q=file"]
     browser.visit("/knowledge")
     paths.append(
         browser.find("#insights .rows a").get_attribute("href").removeprefix(browser.base_url)

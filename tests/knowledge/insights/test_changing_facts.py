@@ -95,6 +95,7 @@ def test_outdated_hides_an_insight_and_keeps_the_credit_of_its_author(team: Link
     assert min(scores) > 0.5
     rate(team, "ada", insight_id, "outdated")
     assert (list_briefed(team, "ada"), list_briefed(team, "ben")) == ([], [FACT])
+    assert [hit.hidden_reason for hit in get_user(team).recall(kinds=["insight"]).hits] == [None]
     [rating_id] = get_user(team).rate(insight_id, "outdated").ids
     team.sync()
     assert list_briefed(team, "ben") == []
@@ -107,6 +108,19 @@ def test_outdated_hides_an_insight_and_keeps_the_credit_of_its_author(team: Link
     get_user(team).rate(insight_id, "helped")
     team.sync()
     assert (list_briefed(team, "ben"), get_user(team).why(insight_id).support) == ([FACT], 1)
+
+
+@pytest.mark.parametrize(("verdict", "reason"), [("outdated", "outdated"), ("wrong", "disputed")])
+def test_owner_alone_hides_an_insight_from_its_agents_whose_search_marks_it(
+    team: LinkedTeam, verdict: Verdict, reason: str
+) -> None:
+    """TRUST-1."""
+    insight_id = act(team, "ada", lambda turn: turn.share(FACT))
+    rate(team, "ben", insight_id, "helped")
+    get_user(team).rate(insight_id, verdict, reason="It was repaired.")
+    team.sync()
+    assert list_briefed(team, "ada") == list_briefed(team, "ben") == []
+    assert [hit["hidden_reason"] for hit in team.search("ben")] == [reason]
 
 
 def test_strangers_cannot_hide_an_insight_as_outdated() -> None:
