@@ -33,6 +33,8 @@ from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import build_message_body, send_items
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
+from peer.knowledge.gossip.selection import AWAITING_REPORT
+from peer.knowledge.storage.gossip import GossipStore
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
 from peer.simulation.functions import (
@@ -340,6 +342,8 @@ class _Simulation:
     def _find_next_tick_ms(self, node: Node) -> int:
         peer = node.peer
         wall_times_ms = [get_follow_up_ms(peer)]
+        if peer.linked and (due_ms := peer.home[GossipStore].get_next_due_ms(AWAITING_REPORT)):
+            wall_times_ms.append(peer.clock.wall_ms() + due_ms - peer.age_ms)
         if node.function is not None:
             if may_begin_turn(peer) and not self._outages[peer.identity.cluster]:
                 return self._now_ms + DELIVERY_MS

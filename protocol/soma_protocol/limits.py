@@ -47,7 +47,9 @@ feed_page_items_max = 256
 relayed_bytes_max = 44 * 1024  # One item addressed to a peer in another cluster.
 path_max = 16  # Bridges that forwarded an item before the current one.
 link_daily_max = 400  # Items per day into a cluster from one other cluster.
-cluster_daily_max = 4_000  # Items per day into a cluster from all others.
+cluster_daily_max = 4_000  # Items per day into a cluster from all of its equals.
+link_members = 20  # Members below a link of a hierarchy for which `link_daily_max` is meant.
+link_members_max = 1_000  # Further members below a link do not raise its budget.
 author_daily_max = 100  # Messages per day and author that a bridge forwards.
 
 # Texts and lists inside items and documents.
@@ -112,3 +114,4 @@ damaged_max = 64
 
 # Questions between clusters.
 question_visits_max = 18  # Other clusters that one question may reach.
+question_matches_max = 3  # Insights that one search brings down for a question.

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import LINK_ROLE_PREFIX, scope_contains
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, is_below, scope_contains
 from soma_protocol.messages import (
     KNOWLEDGE_KINDS,
     Dispute,
@@ -44,6 +44,11 @@ LOCAL_TOPIC: Final = "local"  # Items with this topic are never forwarded to ano
 def cluster_of(address: str) -> str:
     """Return the cluster part of a full address."""
     return address.partition("@")[2]
+
+
+def is_vertical(first: str, second: str) -> bool:
+    """Return whether one of two clusters lies in the other. If not, they are equals."""
+    return is_below(first, second) or is_below(second, first)
 
 
 def linked_clusters(roles: Collection[str]) -> tuple[str, ...]:
@@ -273,6 +278,22 @@ def is_held(expectation: float, overall: float, author_trust: float, support: Su
     )
 
 
+def daily_vertical_limit(member_count: int, bridge_count: int, *, is_downward: bool) -> int:
+    """Return how many items one bridge may forward per day on a link of a hierarchy, at least 1.
+
+    Args:
+        member_count: The members of the lower cluster and of all clusters in it. Their stewards can
+            invent members, so only `link_members_max` count.
+        bridge_count: The number of bridges on this link.
+        is_downward: Whether the items go down, where each question may bring several.
+    """
+    members = min(max(member_count, limits.link_members), limits.link_members_max)
+    per_link = limits.link_daily_max * members // limits.link_members
+    if is_downward:
+        per_link *= limits.question_matches_max
+    return max(per_link // max(bridge_count, 1), 1)
+
+
 def daily_forwarding_limit(link_count: int, bridge_count: int) -> int:
     """Return how many items one forwarding peer (bridge) may bring into a cluster per day.
 
@@ -280,7 +301,7 @@ def daily_forwarding_limit(link_count: int, bridge_count: int) -> int:
     number of links.
 
     Args:
-        link_count: The number of clusters that forward into the destination.
+        link_count: The number of equals that forward into the destination.
         bridge_count: The number of bridges on this link.
     """
     per_link = min(limits.link_daily_max, limits.cluster_daily_max // max(link_count, 1))

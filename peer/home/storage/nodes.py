@@ -416,6 +416,7 @@ class NodeStore(Store):
             _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
         for table, column in (
             ("node_topic", "node_row_id"),
+            ("question_word", "question"),
             ("edge", "source"),
             ("node", "row_id"),
         ):

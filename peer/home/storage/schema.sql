@@ -502,6 +502,26 @@ CREATE TABLE forwarded_item (
 CREATE INDEX forwarded_item_relay ON forwarded_item (relay);
 CREATE INDEX forwarded_item_day ON forwarded_item (bridge, day);
 
+-- The items that each bridge has charged to its budget, for its latest days with any.
+CREATE TABLE forward_count (
+    bridge TEXT NOT NULL,
+    source TEXT NOT NULL,
+    day    INTEGER NOT NULL,
+    count  INTEGER NOT NULL,
+    PRIMARY KEY (bridge, source, day)
+) WITHOUT ROWID;
+
+-- For a bridge: the words of the questions that it has searched in its region `source`.
+-- `question`: a node's row id. `peer.knowledge.gossip.matching` explains `weight`.
+CREATE TABLE question_word (
+    source   TEXT NOT NULL,
+    word     TEXT NOT NULL,
+    question INTEGER NOT NULL,
+    weight   REAL NOT NULL,
+    PRIMARY KEY (source, word, question)
+) WITHOUT ROWID;
+CREATE INDEX question_word_question ON question_word (question);
+
 -- For a bridge: the items in its cluster `source` that may still be forwarded into this one.
 -- `since_ms`, `due_ms`: the home's age when the item was found and when it is next considered.
 CREATE TABLE forward_queue (

@@ -5,6 +5,7 @@ signed pages from one cluster to the other inside `Relay` items, so every receiv
 original author's signature.
 
 - `forward` gossips published knowledge and its erasures, within a budget. `selection` orders it.
+- `matching` finds the insights that go down a hierarchy for a question.
 - `routing` forwards direct messages hop by hop.
 - `ingest` accepts the items that a bridge has forwarded.
 - `status` creates links and reports their state, and `bridges` signs them.

@@ -6,7 +6,8 @@ bridge finds the missing items by comparing its two local databases.
 
 In each tick the bridge queues the items that are new in the source cluster. A new link starts by
 queueing all stored insights (backfill). `peer.knowledge.gossip.selection` then decides which items
-cross.
+cross. The bridge also scans the destination's new items, and queues the corrections that the source
+has for them. A correction therefore follows a copy in either order, whichever bridge brought it.
 
 Forwarded items and the scan position are committed in one transaction. Neither identity forwards
 while the other one is halted or paused. An erasure follows its item to every cluster that has it.
@@ -24,18 +25,21 @@ from peer.knowledge.gossip.link import (
     Link,
     get_target_id,
     has_body,
+    list_superseded_ids,
     open_linked_identity,
     refresh_linked_documents,
 )
+from peer.knowledge.gossip.matching import is_recent, list_affected_questions
 from peer.knowledge.gossip.routing import route_messages
 from peer.knowledge.gossip.selection import BATCH_ITEMS, Selection
+from peer.knowledge.questions.linked import list_upward_bridges
 from peer.knowledge.storage.gossip import GossipStore
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, UsageError
-from soma_protocol.messages import KNOWLEDGE_KINDS, Erasure, Insight, Relay
+from soma_protocol.messages import KNOWLEDGE_KINDS, Erasure, Insight, Question, Relay
 from soma_protocol.relay import (
     OPINION_KINDS,
     cluster_of,
@@ -78,7 +82,13 @@ def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, 
         route_messages(link)
         count = forward_erasures(link)
         if link.may_publish(Relay.kind):
+            _queue_new_items(link)
+            _queue_reported_questions(link)
+            _queue(link, _list_lost_items(link))
+            _queue_followers(link)
             count += _forward_queued_items(link)
+            while _queue_followers(link):
+                count += _forward_queued_items(link)
         return count
 
 
@@ -105,16 +115,13 @@ def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
     """Delete the cursor and queue of a link. Must be called inside a transaction."""
     peer.home.state.delete(state_keys.LINK_START_ROW_ID[cluster])
     peer.home.state.delete(state_keys.LINK_CURSOR[cluster])
+    peer.home.state.delete(state_keys.LINK_COPY_CURSOR[cluster])
     peer.home[GossipStore].clear_pending(cluster)
 
 
 def _forward_queued_items(link: Link) -> int:
-    """Queue new items, forward the best eligible ones and return the number of relays published."""
+    """Forward the best eligible items of the queue, and return the number of items published."""
     home = link.peer.home
-    _queue_new_items(link)
-    if due_ids := _list_lost_items(link):
-        with home.transaction(durable=False):
-            home[GossipStore].add_pending(link.source, due_ids, link.peer.age_ms)
     selection = Selection(link)
     selection.choose_items()
     if not selection.due:
@@ -122,14 +129,64 @@ def _forward_queued_items(link: Link) -> int:
     visits = {item_id: count - 1 for item_id, count in selection.visits.items()}
     bundles = link.build_relays((node.item for node in selection.chosen.values()), visits)
     deferred = [(item_id, *delay) for item_id, delay in selection.deferred.items()]
-    with home.transaction(durable=bool(bundles)):
-        link.publish(bundles)
+    with home.transaction(durable=bool(bundles or selection.reports)):
+        link.publish(bundles, selection.reports)
+        if selection.free_count:
+            home.relays.charge(
+                link.peer.address, link.source, home.state.age_days, -selection.free_count
+            )
+        for row_id, weights in selection.question_words.items():
+            home[GossipStore].set_question_words(link.source, row_id, weights)
         home[GossipStore].postpone(link.source, deferred)
         home[GossipStore].remove_pending(
             link.source, sorted(selection.due.keys() - selection.deferred)
         )
         selection.priority.save_counts()
-    return len(bundles)
+        selection.corrections.save_counts()
+    return len(bundles) + len(selection.reports)
+
+
+def _queue(link: Link, ids: list[str]) -> None:
+    if ids:
+        with link.peer.home.transaction(durable=False):
+            link.peer.home[GossipStore].add_pending(link.source, ids, link.peer.age_ms)
+
+
+def _queue_followers(link: Link) -> bool:
+    """Queue the source's corrections of the destination's new items; return whether it has any."""
+    home, source_home = link.peer.home, link.remote.home
+    key = state_keys.LINK_COPY_CURSOR[link.source]
+    has_queued = False
+    while link.peer.should_continue() and (
+        rows := home[GossipStore].list_public_ids(home.state.get(key), BATCH_ITEMS)
+    ):
+        follower_ids = set(source_home[GossipStore].list_followers([row[1] for row in rows]))
+        nodes = source_home.nodes.get_many(follower_ids - home.nodes.get_many(follower_ids).keys())
+        ids = [node.id for node in nodes.values() if _is_forwardable(link, node)]
+        if link.is_downward:  # Another bridge may have taken a question up before it arrived here.
+            ids += link.find_returning_items(
+                [item_id for _, item_id, kind in rows if kind == Question.kind]
+            )
+        with home.transaction(durable=False):
+            home[GossipStore].add_pending(link.source, ids, link.peer.age_ms)
+            home.state.put(key, rows[-1][0])
+        has_queued |= bool(ids)
+    return has_queued
+
+
+def _queue_reported_questions(link: Link) -> None:
+    """Queue the questions from below whose search above the source has ended."""
+    if not link.is_downward or not (bridges := list_upward_bridges(link.remote)):
+        return
+    home = link.peer.home
+    key = state_keys.LINK_REPORT_CURSOR[link.source]
+    ids, end = link.remote.home[GossipStore].list_researched(home.state.get(key), bridges)
+    if ids or end != home.state.get(key):
+        with home.transaction(durable=False):
+            home[GossipStore].add_pending(
+                link.source, link.find_returning_items(ids), link.peer.age_ms
+            )
+            home.state.put(key, end)
 
 
 def _list_lost_items(link: Link) -> list[str]:
@@ -143,7 +200,8 @@ def _list_lost_items(link: Link) -> list[str]:
 def _queue_new_items(link: Link) -> None:
     """Queue the items that the linked identity has received since the last scan.
 
-    Of the items that predate the link, only insights and opinions are queued (LINK-23).
+    Of the items that predate the link, only insights and opinions are queued (LINK-23), and in a
+    hierarchy the questions that may be open.
     """
     home = link.peer.home
     knowledge = link.remote.home[KnowledgeStore]
@@ -160,7 +218,11 @@ def _queue_new_items(link: Link) -> None:
         batch = knowledge.list_public(after, BATCH_ITEMS)
         after = batch[-1].row_id if len(batch) == BATCH_ITEMS else newest
         nodes = [
-            node for node in batch if node.row_id > start_row_id or node.kind in _BACKFILLED_KINDS
+            node
+            for node in batch
+            if node.row_id > start_row_id
+            or node.kind in _BACKFILLED_KINDS
+            or (link.is_vertical and node.kind == Question.kind and is_recent(link, node))
         ]
         # An opinion changes the rank of its insight, and may release an insight that was dropped.
         target_ids = {get_target_id(node) for node in nodes if node.kind in OPINION_KINDS}
@@ -169,11 +231,29 @@ def _queue_new_items(link: Link) -> None:
         # The earlier disputes of such an insight were dropped with it.
         disputes = knowledge.get_incoming_links(target_ids, ("refutes",)).values()
         nodes += knowledge.get_many([edge.id for edges in disputes for edge in edges]).values()
-        ids = [node.id for node in nodes if _is_forwardable(link, node)]
+        if link.is_downward:
+            ids = _select_for_descent(link, nodes, target_ids)
+        else:
+            ids = [node.id for node in nodes if _is_forwardable(link, node)]
         ids += home[GossipStore].get_pending(link.source, target_ids)
         with home.transaction(durable=False):
             home[GossipStore].add_pending(link.source, ids, link.peer.age_ms)
             home.state.put_all({cursor_key: after, epoch_key: epoch})
+
+
+def _select_for_descent(link: Link, news: list[KnowledgeNode], rated_ids: set[str]) -> list[str]:
+    """Return the ids of the new items that may go down, and of the questions to search."""
+    from_below = link.find_returning_items([node.id for node in news])
+    ids = [node.id for node in news if node.kind == Question.kind and node.id in from_below]
+    news = [node for node in news if node.kind != Question.kind and node.id not in from_below]
+    changed_ids = rated_ids.union(*map(list_superseded_ids, news))
+    ids += list_affected_questions(link, news, changed_ids)
+    return ids + [
+        node.id
+        for node in news
+        if node.kind != Insight.kind or link.is_from_ancestor(node) or list_superseded_ids(node)
+        if _is_forwardable(link, node)
+    ]
 
 
 def _is_forwardable(link: Link, node: KnowledgeNode) -> bool:
@@ -217,5 +297,7 @@ def forward_erasures(link: Link) -> int:
                 link.publish(bundles, [erasure] if erasure else [])
                 bundles = []
             home.erasures.erase(link.peer.address, hashes, home.state.age_days, is_local=True)
+            questions = list_affected_questions(link, [], erased_ids)
+            home[GossipStore].add_pending(link.source, questions, link.peer.age_ms)
             home.state.put(cursor_key, today)
     return len(relays)

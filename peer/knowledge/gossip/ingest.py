@@ -44,7 +44,7 @@ def ingest_relay(peer: LocalPeer, relay: Item) -> list[Item]:
     ]
     day = peer.home.state.age_days
     forwarded_count = peer.home[GossipStore].count_forwarded(sender, source, day - 7) + len(items)
-    if forwarded_count > get_forwarding_budget(authorization, source, days=INGEST_BUDGET_DAYS):
+    if forwarded_count > get_forwarding_budget(peer, source, INGEST_BUDGET_DAYS, forwarded_count):
         raise RuleError("LINK-12", f"bridge {sender} exceeded its forwarding budget for {source}")
     origin = cluster_of(page.header.author)
     if items and not peer.should_skip_poll(f"roster:{origin}:{sender}"):

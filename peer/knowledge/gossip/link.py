@@ -25,10 +25,18 @@ from peer.trust.governance.remote_members import (
 )
 from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError, ShareUnavailableError
-from soma_protocol.messages import Answer, Body, Item, ItemHead, build_item
+from soma_protocol.governance.documents import is_below, is_in_scope
+from soma_protocol.messages import Answer, Body, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
-from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
+from soma_protocol.relay import (
+    build_relay,
+    cluster_of,
+    daily_forwarding_limit,
+    daily_vertical_limit,
+    is_vertical,
+    linked_clusters,
+)
 
 MAX_REFRESH_MS = 30_000
 
@@ -54,19 +62,25 @@ class Link:
         peer: The bridge's identity in the destination cluster, which publishes the relays.
         remote: The bridge's identity in the source cluster.
         source: The name of the source cluster.
+        is_upward: Whether the source lies in the destination.
+        is_downward: Whether the destination lies in the source.
+        is_vertical: Whether either is the case. If not, the clusters are equals.
     """
 
     def __init__(self, peer: LocalPeer, remote: LocalPeer) -> None:
         self.peer = peer
         self.remote = remote
         self.source = remote.identity.cluster
+        self.is_upward = is_below(self.source, peer.identity.cluster)
+        self.is_downward = is_below(peer.identity.cluster, self.source)
+        self.is_vertical = self.is_upward or self.is_downward
         self._sources: dict[str, ItemSource | None] = {}
         self._pages: dict[ItemSource, ItemSource] = {}
 
     @cached_property
     def budget(self) -> int:
         """The number of items that this bridge may forward in a week."""
-        return get_forwarding_budget(get_authorization(self.peer), self.source)
+        return get_forwarding_budget(self.peer, self.source)
 
     def count_forwarded(self) -> int:
         """Count the items that are charged to `budget`."""
@@ -93,7 +107,9 @@ class Link:
         """Return how many clusters a question may reach over this link, maybe none (LINK-35)."""
         relays = self.remote.home.relays.list_first_relays(question.id)
         # Each bridge's copy counts, or one could stop a question by repeating it without visits.
-        return max(self._divide_visits(question, data) for data in relays or [b""])
+        visits = max(self._divide_visits(question, data) for data in relays or [b""])
+        always_rises = self.is_upward and is_in_scope(question.author, self.source)
+        return max(visits, int(always_rises))
 
     def _divide_visits(self, question: KnowledgeNode, relay_data: bytes) -> int:
         """Divide the visits in one relay, or those of a local question if `relay_data` is empty."""
@@ -107,9 +123,19 @@ class Link:
             visited.update(map(cluster_of, path))
         if visits <= 0 or destination in visited:
             return 0
-        branches = sorted({*_count_bridges(get_authorization(self.remote)), destination} - visited)
+        linked = {*_count_bridges(get_authorization(self.remote)), destination} - visited
+        branches = sorted(cluster for cluster in linked if not is_below(cluster, self.source))
         share, remainder = divmod(visits, len(branches))
         return share + (branches.index(destination) < remainder)
+
+    def find_returning_items(self, ids: Collection[str]) -> set[str]:
+        """Return the ids of the items that the source has received from the destination."""
+        sources = self.remote.home[GossipStore].get_source_clusters(ids)
+        return {item_id for item_id in sources if self.peer.identity.cluster in sources[item_id]}
+
+    def is_from_ancestor(self, node: KnowledgeNode) -> bool:
+        """Return whether an item was written in a region that the destination lies in."""
+        return is_below(self.peer.identity.cluster, cluster_of(node.author))
 
     def find_unlinked_items(self, ids: Collection[str]) -> set[str]:
         """Return the ids of the items that reached the source only over links that have ended.
@@ -227,19 +253,45 @@ def deliver_answer_to_asker(peer: LocalPeer, item: Item) -> None:
         peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms())
 
 
-def get_forwarding_budget(authorization: Authorization, source_cluster: str, days: int = 7) -> int:
-    """Return how many items one bridge may forward from a cluster in a period.
+def get_forwarding_budget(
+    peer: LocalPeer, source: str, days: int = 7, needed: int | None = None
+) -> int:
+    """Return how many items one bridge may forward from a cluster in a period (LINK-12).
 
-    The budget is divided among clusters and bridges, so that the volume of gossip does not grow
-    with the number of links. Unused budget accumulates, for bridges that connect only weekly.
+    Equals share one budget, so that the volume of gossip does not grow with the number of links. A
+    link of a hierarchy has its own, which grows with the members below it. Unused budget
+    accumulates, for bridges that connect only weekly.
 
     Args:
-        authorization: The effective documents of the destination cluster.
-        source_cluster: The cluster that the items come from.
+        peer: A member of the destination cluster.
+        source: The cluster that the items come from.
         days: The length of the period.
+        needed: If even the smallest link may carry this many, its budget is returned, and the
+            members are not counted.
     """
-    bridge_counts = _count_bridges(authorization)
-    return days * daily_forwarding_limit(len(bridge_counts), bridge_counts[source_cluster])
+    cluster = peer.identity.cluster
+    bridges = _count_bridges(get_authorization(peer))
+    if not is_vertical(cluster, source):
+        equal_count = sum(not is_vertical(cluster, other) for other in bridges)
+        return days * daily_forwarding_limit(equal_count, bridges[source])
+    is_downward = is_below(cluster, source)
+    smallest = days * daily_vertical_limit(0, bridges[source], is_downward=is_downward)
+    if needed is not None and needed <= smallest:
+        return smallest
+    members = _count_members(peer, cluster if is_downward else source)
+    return days * daily_vertical_limit(members, bridges[source], is_downward=is_downward)
+
+
+def _count_members(peer: LocalPeer, region: str) -> int:
+    """Count the active members in the verified rosters of a cluster and of those in it."""
+    state = peer.home.state
+    roster = get_authorization(peer).roster
+    local_members = roster.members if roster and region == peer.identity.cluster else ()
+    return sum(member.active for member in local_members) + sum(
+        state.get(state_keys.REMOTE_MEMBER_COUNT[cluster])
+        for cluster in state.list_suffixes(state_keys.REMOTE_MEMBER_COUNT)
+        if cluster == region or is_below(cluster, region)
+    )
 
 
 def _count_bridges(authorization: Authorization) -> Counter[str]:
@@ -323,6 +375,14 @@ def has_body(node: KnowledgeNode) -> bool:
     An erased endorsement or dispute stays in the knowledge graph without one.
     """
     return "body" in canonical.decode(node.data)
+
+
+def list_superseded_ids(node: KnowledgeNode) -> tuple[str, ...]:
+    """Return the ids of the insights that an item replaces. Most items are not decoded for it."""
+    if node.kind != Insight.kind or b'"supersedes":["' not in node.data:
+        return ()
+    body = node.item.body
+    return body.supersedes if isinstance(body, Insight) else ()
 
 
 def get_target_id(node: KnowledgeNode) -> str:

@@ -10,6 +10,9 @@ The eligible items then share the link's budget in this order:
 5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
    half of the budget unused, so that it never blocks new items.
 
+In a hierarchy, corrections need no budget either. A downward link has no backlog, and carries only
+the insights of the regions above it and the matches for the questions in its queue.
+
 Disputes and the items of step 2, except questions, may exceed the budget by half.
 Each member's use of that and of step 2 is limited, and half of the budget is reserved for
 established authors (LINK-28). The evidence about an insight is gathered here for the rules in
@@ -20,26 +23,28 @@ result.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from math import ceil
 from typing import NamedTuple
 
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
-from peer.knowledge.gossip.link import Link, get_target_id, has_body
+from peer.knowledge.gossip import matching
+from peer.knowledge.gossip.link import Link, get_target_id, has_body, list_superseded_ids
+from peer.knowledge.gossip.quotas import CorrectionQuota, PriorityQuota, Reserve
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import find_closed_ids
+from peer.knowledge.questions.linked import PARTIAL
 from peer.knowledge.storage.gossip import GossipStore, PendingForward
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted
+from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.policy import Action, allows
-from soma_protocol import DAY_MS, canonical
+from soma_protocol import DAY_MS
 from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
-from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Item, Question, Retraction
 from soma_protocol.relay import (
     NO_SUPPORT,
     OPINION_KINDS,
@@ -52,10 +57,14 @@ from soma_protocol.relay import (
 BATCH_ITEMS = 1_000
 # A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
 MAX_PENDING_MS = 7 * DAY_MS
+# Waiting for the levels above keeps a question from bringing three matches from each of them.
+REPORT_WAIT_PER_LEVEL_MS = 180_000
 # The reasons for which an item waits. They are stored in the queue, and shown by `peer network
 # link`.
 OVER_BUDGET = "the forwarding budget is exhausted"
 IN_BACKLOG = "older items use only half of the forwarding budget"
+AWAITING_REPORT = "the question is being searched further up"
+_MATCHES_WAIT = "the matches for the question cannot cross yet"
 _IN_RESERVE = "the rest of the budget is reserved for other authors"
 _HELD = "the item is disputed, or its author has a poor reputation"
 _AFTER_TARGET = "the item that it refers to must be forwarded first"
@@ -66,11 +75,6 @@ _EDGE_BY_KIND: dict[str, EdgeKind] = {
     Retraction.kind: "retracts",
 }
 _OPPOSING_EDGES = ("refutes", "supersedes")
-PERIOD_DAYS = 8  # The budget counts today and the seven days before.
-MIN_ITEMS_PER_MEMBER = 5
-_SHARES_PER_BUDGET = 8
-_NEWCOMERS = ""
-_HISTORY_DAYS = 30  # An author that has been silent for longer is no longer established.
 
 
 class _Candidate(NamedTuple):
@@ -98,6 +102,10 @@ class Selection:
 
     Attributes:
         priority: The members' quotas for items that go ahead of others.
+        corrections: The authors' quotas for corrections.
+        free_count: The number of chosen items that are not charged to the budget.
+        reports: The reports on the questions whose search has ended.
+        question_words: The new `Matches.weights` of questions, by row id in the destination.
         visits: The number of clusters that each question may reach over this link, by id.
         due: The queue entries that were considered, by item id.
         chosen: The items to forward by id, best first.
@@ -109,7 +117,6 @@ class Selection:
         self._link = link
         self._peer = link.peer
         self._remote = link.remote
-        self._appraiser = Appraiser(link.remote)
         self._age_ms = link.peer.age_ms
         self._used = link.count_forwarded()
         self._start_row_id = link.get_start_row_id()
@@ -122,9 +129,26 @@ class Selection:
         self._reserve = Reserve(link)
         self.visits: dict[str, int] = {}
         self.priority = PriorityQuota(link)
+        self.corrections = CorrectionQuota(link)
+        self.free_count = 0
+        self.reports: list[Item] = []
+        self.question_words: dict[int, dict[str, float]] = {}
+        self._questions: list[KnowledgeNode] = []
+        self._is_matchable: dict[str, bool] = {}
         self.due: dict[str, PendingForward] = {}
         self.chosen: dict[str, KnowledgeNode] = {}
         self.deferred: dict[str, tuple[int, str]] = {}
+
+    @cached_property
+    def _appraiser(self) -> Appraiser:
+        return Appraiser(self._remote)
+
+    @cached_property
+    def _authors(self) -> ForwardedAuthors:
+        remote = self._remote
+        return ForwardedAuthors(
+            remote.home, get_authorization(remote).roster, remote.clock.wall_ms()
+        )
 
     def choose_items(self) -> None:
         """Fill `chosen` and `deferred` from the link's queue."""
@@ -132,7 +156,14 @@ class Selection:
         limits = {OVER_BUDGET: self._link.budget, IN_BACKLOG: self._backlog_limit}
         reasons = [reason for reason, limit in limits.items() if self._used < limit]
         due = self._peer.home[GossipStore].list_due(self._link.source, self._age_ms, reasons)
+        if not due:
+            return
         ranked = _rank_candidates(list(self._check_entries(due)))
+        for question in sorted(self._questions, key=lambda node: node.row_id):
+            if self._peer.should_continue():
+                self._choose_matches(question)
+            else:
+                del self.due[question.id]
         by_id = {candidate.id: candidate for candidate in ranked}
         for candidate in ranked:
             is_urgent = candidate.is_awaited or (
@@ -158,12 +189,13 @@ class Selection:
                 return
             batch = {entry.id: entry for entry in entries[start : start + BATCH_ITEMS]}
             self.due |= batch
-            missing_ids = batch.keys() - self._peer.home.nodes.get_many(batch).keys()
+            stored = self._peer.home.nodes.get_many(batch)
+            if self._link.is_downward:
+                self._questions += [node for node in stored.values() if node.kind == Question.kind]
+            missing_ids = batch.keys() - stored.keys()
             nodes = knowledge.get_many(missing_ids)
             self._loaded = self._loaded or nodes
-            visible = filter_visible(self._remote, [self._peer.address], nodes.values())
-            visible_ids = {node.id for node in visible} - self._link.find_unlinked_items(nodes)
-            topics = knowledge.get_topics([node.row_id for node in visible])
+            visible_ids = {node.id for node in self._filter_exportable(list(nodes.values()))}
             edges = knowledge.get_incoming_links(visible_ids, OPINION_EDGES)
             bridges = knowledge.get_bridges(visible_ids)
             for node in nodes.values():
@@ -171,11 +203,7 @@ class Selection:
                     continue
                 if node.kind == Retraction.kind:
                     self._choose_retraction(node)
-                elif (
-                    node.id not in visible_ids
-                    or not allows(self._peer, Action.FORWARD, node.author)
-                    or not set(topics[node.row_id]).isdisjoint(list_muted(self._peer.home))
-                ):
+                elif node.id not in visible_ids:
                     continue
                 elif node.kind in OPINION_KINDS:
                     if node.item.head.is_by_user:  # Agents' ratings count only in their cluster.
@@ -183,14 +211,83 @@ class Selection:
                 elif candidate := self._check_insight(node, edges[node.id], bridges[node.id]):
                     yield candidate
 
+    def _filter_exportable(self, nodes: list[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return the items that the source may export over this link, and that are not muted."""
+        if not nodes:
+            return []
+        ids = [node.id for node in nodes]
+        excluded = self._link.find_unlinked_items(ids)
+        if self._link.is_vertical:
+            excluded |= self._link.find_returning_items(ids)
+        muted = set(list_muted(self._peer.home))
+        topics = self._remote.home.nodes.get_topics([node.row_id for node in nodes if muted])
+        return [
+            node
+            for node in filter_visible(self._remote, [self._peer.address], nodes)
+            if node.id not in excluded
+            and muted.isdisjoint(topics[node.row_id])
+            and allows(self._peer, Action.FORWARD, node.author)
+        ]
+
+    def _filter_matchable(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return the insights that may take a place among a question's matches."""
+        nodes = list(nodes)
+        unchecked = [node for node in nodes if node.id not in self._is_matchable]
+        ids = [node.id for node in unchecked]
+        self._is_matchable |= dict.fromkeys(ids, False)
+        edges = self._remote.home.nodes.get_incoming_links(ids, OPINION_EDGES)
+        bridges = self._remote.home.nodes.get_bridges(ids)
+        for node in self._filter_exportable(unchecked):
+            self._is_matchable[node.id] = node.is_public and not (
+                cluster_of(node.author) == self._peer.identity.cluster
+                or (self._link.is_from_ancestor(node) and self._is_known(node.id))
+                or self._authors.is_unverified(node.id, node.author)
+                or self._appraiser.should_hold(node, edges[node.id], bridges[node.id])
+            )
+        return [node for node in nodes if self._is_matchable[node.id]]
+
+    def _choose_matches(self, question: KnowledgeNode) -> None:
+        """Choose the best insights for a question from below, and report when its search ends."""
+        link = self._link
+        if not (link.find_returning_items([question.id]) and matching.is_open(link, question)):
+            self.question_words[question.row_id] = {}
+            return
+        outcome = matching.get_outcome_above(link, question.id)
+        wait_ms = REPORT_WAIT_PER_LEVEL_MS * link.source.count(".")
+        deadline_ms = self.due[question.id].since_ms + wait_ms
+        if not outcome and self._age_ms < deadline_ms:
+            self.deferred[question.id] = deadline_ms, AWAITING_REPORT
+            return
+        matches = matching.find_matches(link, question, self._filter_matchable)
+        self.question_words[question.row_id] = matches.weights
+        for node in matches.nodes:
+            if self._is_known(node.id):
+                continue
+            if self._used >= self._overdraft_limit:
+                self._defer(question.id, _MATCHES_WAIT, DAY_MS - self._age_ms % DAY_MS)
+                outcome = PARTIAL
+            elif link.find_source(node.id) is None:
+                self._defer(question.id, _MATCHES_WAIT, self._peer.next_tick_ms)
+            else:
+                self._choose(node.id, self._overdraft_limit, OVER_BUDGET)
+        if outcome and (report := matching.compose_report(link, question, outcome)):
+            self.reports.append(report)
+
     def _check_insight(
         self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
     ) -> _Candidate | None:
         """Return a visible insight or question if it may cross now; otherwise defer or drop it."""
-        if self._is_obsolete(node, edges) or not self._is_on_route(node):
+        # A revision that is itself outdated is still the only proof that the copy is.
+        is_revision = node.author in self._list_corrected_authors(node)
+        follows = self._link.is_vertical and (is_revision or self._follows_copy(node))
+        if not (is_revision or follows) and (
+            self._is_obsolete(node, edges) or not self._is_on_route(node)
+        ):
             return None
-        if self._appraiser.should_hold(node, edges, bridges):
+        if not (follows and is_revision) and self._appraiser.should_hold(node, edges, bridges):
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
+            return None
+        if follows and self._try_choose_free(node):
             return None
         is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
         support = self._appraiser.measure_support(node.author, edges)
@@ -202,28 +299,47 @@ class Selection:
             node.author,
             support,
             opinion_ids=tuple(edge.id for edge in edges if edge.link in ("supports", "refutes")),
-            is_backlog=is_old and support <= NO_SUPPORT,
-            is_awaited=is_answer or self._is_revision(node),
+            is_backlog=is_old and support <= NO_SUPPORT and not self._link.is_downward,
+            is_awaited=is_answer or is_revision,
         )
 
     def _is_on_route(self, node: KnowledgeNode) -> bool:
-        """Return False for a question that goes elsewhere, or an answer to one from elsewhere."""
+        """Return whether an item goes this way although no copy or search calls for it."""
+        if self._link.is_downward and node.kind != Answer.kind:
+            return node.kind == Insight.kind and self._link.is_from_ancestor(node)
         if node.kind == Question.kind:
             self.visits[node.id] = self._link.allot_visits(node)
             return self.visits[node.id] > 0
         home = self._remote.home
         question = home.nodes.get(get_target_id(node)) if node.kind == Answer.kind else None
         if question is None or question.kind != Question.kind:
-            return True
+            return not self._link.is_downward
         sources = home[GossipStore].get_source_clusters([question.id]).get(question.id, ())
         return self._peer.identity.cluster in (cluster_of(question.author), *sources)
 
-    def _is_revision(self, node: KnowledgeNode) -> bool:
-        """Return whether an insight supersedes one of its author's that the destination has."""
-        body = node.item.body
-        ids = body.supersedes if isinstance(body, Insight) else ()
-        earlier = self._peer.home.nodes.get_many(ids).values()
-        return any(insight.author == node.author for insight in earlier)
+    def _list_corrected_authors(self, node: KnowledgeNode) -> list[str]:
+        """Return the authors of the insights in the destination that an item supersedes."""
+        earlier = self._peer.home.nodes.get_many(list_superseded_ids(node)).values()
+        return [insight.author for insight in earlier if insight.is_public]
+
+    def _follows_copy(self, node: KnowledgeNode) -> bool:
+        """Return whether an insight is a person's correction of a copy, or replaces a lost copy."""
+        return node.kind == Insight.kind and bool(
+            (self._list_corrected_authors(node) and node.item.head.is_by_user)
+            or self._peer.home[GossipStore].filter_seen([node.id])
+        )
+
+    def _try_choose_free(self, node: KnowledgeNode) -> bool:
+        """Choose a correction without budget, unless it is unverified or part of a flood."""
+        if (
+            self._link.find_source(node.id) is None
+            or self._authors.is_unverified(node.id, node.author)
+            or not self.corrections.try_charge(node.author)
+        ):
+            return False
+        self.chosen[node.id] = node
+        self.free_count += 1
+        return True
 
     def _is_obsolete(self, node: KnowledgeNode, edges: list[IncomingEdge]) -> bool:
         """Return whether an item has expired, or was superseded or answered."""
@@ -283,6 +399,9 @@ class Selection:
             side = target_id, node.kind
             if side not in self._chosen_sides and not self._is_outranked(node, target_id):
                 self._chosen_sides.add(side)
+                is_correction = self._link.is_vertical and node.kind == Dispute.kind
+                if is_correction and self._try_choose_free(node):
+                    continue
                 limit = self._link.budget
                 is_earned = get_trust(node.author, node.id) > 0.5
                 if not (is_earned or self._has_room(node.author)):
@@ -423,82 +542,3 @@ def is_outdated(node: KnowledgeNode, edges: list[IncomingEdge], now_ms: int) -> 
     return any(
         end is not None and end <= now_ms for end in (valid_until, item.head.expires)
     ) or any(edge.link == "supersedes" and edge.author == node.author for edge in edges)
-
-
-class PriorityQuota:
-    """The number of items that each member has given priority on one link in this period.
-
-    An item from a third cluster is charged to the bridge that brought it, because that bridge or
-    that cluster could invent any number of authors.
-    """
-
-    def __init__(self, link: Link) -> None:
-        self._state = link.peer.home.state
-        self._knowledge = link.remote.home[KnowledgeStore]
-        self._key = state_keys.LINK_PRIORITY_COUNTS[link.source]
-        self._period = str(self._state.age_days // PERIOD_DAYS)
-        self._limit = max(MIN_ITEMS_PER_MEMBER, link.budget // _SHARES_PER_BUDGET)
-
-    @cached_property
-    def _counts(self) -> Counter[str]:
-        by_period = canonical.decode(self._state.get(self._key) or b"{}")
-        return Counter[str](by_period.get(self._period))
-
-    def try_charge(self, item_id: str, author: str) -> bool:
-        """Charge the member responsible for an item, or return False if its quota is used up."""
-        member = next(iter(self._knowledge.get_bridges([item_id])[item_id]), author)
-        if self._counts[member] >= self._limit:
-            return False
-        self._counts[member] += 1
-        return True
-
-    def save_counts(self) -> None:
-        """Store the charges. Must be called inside a transaction."""
-        if self._counts:
-            self._state.put(self._key, canonical.encode({self._period: dict(self._counts)}))
-
-
-class Reserve:
-    """The second half of a link's budget, which its established authors share equally.
-
-    An author is established if an item of its own crossed before the day on which the first half
-    ran out. On a link without such a history, any item in the first half is enough. All other
-    authors together get one share, so identities that are created for a flood count as one.
-    """
-
-    def __init__(self, link: Link) -> None:
-        self._link = link
-        self._today = link.peer.home.state.age_days
-        self._chosen: list[str] = []
-        self._remaining: dict[str, int] = {}  # By author. It is filled when first needed.
-
-    def record(self, author: str) -> None:
-        """Note that an author's item crosses in this tick."""
-        self._chosen.append(author)
-        if self._remaining:
-            self._remaining[self._get_holder(author)] -= 1
-
-    def has_room(self, author: str, used: int) -> bool:
-        """Return whether an author has a share left, when `used` items of the reserve are gone."""
-        if not self._remaining:
-            self._load_shares(used)
-        return self._remaining[self._get_holder(author)] > 0
-
-    def _get_holder(self, author: str) -> str:
-        return author if author in self._remaining else _NEWCOMERS
-
-    def _load_shares(self, used: int) -> None:
-        link = self._link
-        history = link.peer.home[GossipStore].list_forwarded_authors(
-            link.peer.address, link.source, self._today - _HISTORY_DAYS
-        )
-        history += [(author, self._today) for author in self._chosen]
-        boundary = max(len(history) - used, 0)
-        earlier = history[:boundary]
-        busy_day = earlier[-1][1] if earlier else self._today
-        authors = {author for author, day in earlier if day < busy_day} or dict(earlier).keys()
-        size = link.budget // 2
-        self._remaining = {author: ceil(size / len(authors)) for author in authors}
-        self._remaining[_NEWCOMERS] = size // (len(authors) + 1)
-        for author, _ in history[boundary:]:
-            self._remaining[self._get_holder(author)] -= 1

@@ -177,7 +177,7 @@ def _build_status(peer: LocalPeer, source: str, folder_error: str | None) -> Lin
         bridge=peer.name,
         waiting_for=ticket.admitter if ticket else None,
         last_forwarded_at=None if last_forward_ms is None else format_timestamp(last_forward_ms),
-        remaining_allowance=max(get_forwarding_budget(authorization, source) - used, 0)
+        remaining_allowance=max(get_forwarding_budget(peer, source) - used, 0)
         if is_authorized
         else 0,
         waiting=tuple(

@@ -171,7 +171,8 @@ def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str
     """Return the ids of the items that rule 3 hides, and of those that agents must keep now."""
     choices = load_export_choices(peer)
     cluster = peer.identity.cluster
-    hidden = peer.home[KnowledgeStore].find_local_closure(LOCAL_TOPIC, cluster, choices)
+    ids = [node.id for node in nodes]
+    hidden = peer.home[KnowledgeStore].filter_local(ids, LOCAL_TOPIC, cluster, choices)
     for node in nodes if choices else ():
         author, *others = list_writers(node)
         # The mark speaks only for the author, and not for an agent whose task wrote the item.

@@ -6,7 +6,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from peer.home.storage.database import make_placeholders
@@ -43,13 +44,13 @@ class ItemSource(NamedTuple):
 
 
 class GossipStore(RelayStore):
-    """Forwarded items and pending forwards, in the tables `forwarded_item` and `forward_queue`.
+    """Forwarded items, pending forwards (`forward_queue`) and open questions (`question_word`).
 
     Writes require a transaction.
     """
 
     def count_forwarded(self, bridge: str, source: str, since_day: int) -> int:
-        """Count the distinct items that a bridge recently forwarded from a cluster.
+        """Return the number of items from a cluster that are charged to a bridge's budget.
 
         Args:
             bridge: The bridge's full address.
@@ -57,8 +58,7 @@ class GossipStore(RelayStore):
             since_day: The first day that counts, as the home's age.
         """
         return self._db.read_int(
-            "SELECT count(DISTINCT id) FROM forwarded_item WHERE bridge = ? AND day >= ?"
-            " AND source = ?",
+            "SELECT sum(count) FROM forward_count WHERE bridge = ? AND day >= ? AND source = ?",
             bridge,
             since_day,
             source,
@@ -183,6 +183,73 @@ class GossipStore(RelayStore):
             sources.setdefault(item_id, set()).add(source)
         return sources
 
+    def list_public_ids(self, after: int, max_nodes: int) -> list[tuple[int, str, str]]:
+        """Return the row id, id and kind of the published nodes above a row id, oldest first."""
+        sql = "SELECT row_id, id, kind FROM node WHERE row_id > ? AND audience = ?"
+        return self._db.read(f"{sql} ORDER BY row_id LIMIT ?", after, ALL, max_nodes)
+
+    def list_followers(self, ids: Collection[str]) -> list[str]:
+        """Return the ids of the published items that rate, replace or retract any of these."""
+        rows = self._db.read_batched(
+            "SELECT node.id FROM edge CROSS JOIN node ON node.row_id = edge.source"
+            " WHERE audience = ? AND link IN ('supports', 'refutes', 'retracts', 'supersedes')"
+            " AND target IN (:batch)",
+            ids,
+            ALL,
+        )
+        return [row[0] for row in rows]
+
+    # Questions from below.
+
+    def list_researched(self, after: int, authors: Collection[str]) -> tuple[list[str], int]:
+        """Find the research items of some authors above an item's row id.
+
+        Returns:
+            The ids of their questions, and the row id up to which all of them are processed.
+        """
+        newest = self._db.read_int("SELECT max(row_id) FROM item")
+        rows = self._db.read(
+            "SELECT row_id, thread, state = 'new' FROM item WHERE row_id > ? AND kind = 'research'"
+            f" AND +author IN ({make_placeholders(list(authors))})",
+            after,
+            *authors,
+        )
+        end = min((row_id - 1 for row_id, _, is_new in rows if is_new), default=newest)
+        return [thread for _, thread, is_new in rows if not is_new], end
+
+    def set_question_words(self, source: str, row_id: int, weights: Mapping[str, float]) -> None:
+        """Replace the weights by word of the question with a node's row id."""
+        self._db.write(
+            "DELETE FROM question_word WHERE question = ? AND +source = ?", row_id, source
+        )
+        self._db.write_many(
+            "INSERT INTO question_word VALUES (?, ?, ?, ?)",
+            [(source, word, row_id, weight) for word, weight in weights.items()],
+        )
+
+    def has_searched_questions(self, source: str) -> bool:
+        """Return whether any question waits for further matches from a cluster."""
+        return bool(self._db.read("SELECT 1 FROM question_word WHERE source = ? LIMIT 1", source))
+
+    def match_questions(self, source: str, texts: Sequence[set[str]]) -> list[str]:
+        """Return the ids of the questions for which the words of any one text weigh 1 or more."""
+        postings: dict[str, list[tuple[str, float]]] = defaultdict(list)
+        for word, question_id, weight in self._db.read_batched(
+            "SELECT word, node.id, weight FROM question_word CROSS JOIN node"
+            " ON node.row_id = question WHERE source = ? AND word IN (:batch)",
+            set[str]().union(*texts),
+            source,
+        ):
+            postings[word].append((question_id, weight))
+        ids = set[str]()
+        for words in texts:
+            totals: dict[str, float] = defaultdict(float)
+            for word in sorted(words & postings.keys()):
+                for question_id, weight in postings[word]:
+                    totals[question_id] += weight
+            ids.update(question_id for question_id, total in totals.items() if total >= 1)
+        return sorted(ids)
+
     # Pending forwards.
 
     def add_pending(self, source: str, ids: Iterable[str], age_ms: int) -> None:
@@ -239,6 +306,11 @@ class GossipStore(RelayStore):
     def clear_pending(self, source: str) -> None:
         """Remove all pending forwards from a cluster."""
         self._db.write("DELETE FROM forward_queue WHERE source = ?", source)
+        self._db.write("DELETE FROM question_word WHERE source = ?", source)
+
+    def get_next_due_ms(self, reason: str) -> int:
+        """Return the home's age at which the first item with a reason to wait is due, or 0."""
+        return self._db.read_int("SELECT min(due_ms) FROM forward_queue WHERE reason = ?", reason)
 
     def count_pending(self, source: str) -> dict[str, int]:
         """Count the pending forwards from a cluster, by the reason for which they wait."""

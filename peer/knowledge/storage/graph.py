@@ -145,34 +145,39 @@ class KnowledgeStore(NodeStore):
             "id BETWEEN ? AND ? ORDER BY id LIMIT 100", prefix, prefix + "\x7f"
         )
 
-    def find_local_closure(self, topic: str, cluster: str, agents: Collection[str]) -> set[str]:
-        """Return the ids of the items that stay in their cluster, and of all that link to them.
+    def filter_local(
+        self, ids: Collection[str], topic: str, cluster: str, agents: Collection[str]
+    ) -> set[str]:
+        """Return those of some items that stay in their cluster, or link to one that does.
 
         Announcements and the insights of a repository stay. Links count at any depth.
 
         Args:
+            ids: The ids of the items.
             topic: The topic with which an item stays.
             cluster: The local cluster. An item that an agent program wrote in it stays, unless it
                 has the mark `is_exported`.
             agents: The full addresses of the members for all of whose items the same holds.
         """
         rows = self._db.read(
-            "WITH RECURSIVE closure (id) AS ( SELECT node.id FROM node_topic JOIN node"
-            " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?1"
-            " UNION SELECT id FROM node WHERE kind = 'announcement'"
-            " UNION SELECT id FROM node WHERE substr(author, -length(?2)) = ?2"
+            "WITH RECURSIVE reached (origin, row_id) AS (SELECT id, row_id FROM node"
+            " WHERE id IN (SELECT value FROM json_each(?4)) UNION SELECT origin, node.row_id"
+            " FROM reached JOIN edge ON edge.source = reached.row_id JOIN node"
+            " ON node.id = edge.target) SELECT origin FROM reached CROSS JOIN node"
+            " ON node.row_id = reached.row_id WHERE kind = 'announcement'"
+            " OR EXISTS (SELECT 1 FROM node_topic WHERE topic = ?1 AND node_row_id = node.row_id)"
+            " OR substr(author, -length(?2)) = ?2"
             " AND (author IN (SELECT value FROM json_each(?3))"
             """ OR instr(data, CAST('"agent":' AS BLOB)) > 0"""
             " AND json_extract(CAST(data AS TEXT), '$.agent') IS NOT NULL)"
             " AND json_extract(CAST(data AS TEXT), '$.is_exported') IS NOT 1"
-            " UNION SELECT id FROM node WHERE kind = 'insight'"
+            " OR kind = 'insight'"
             """ AND instr(data, CAST('"repository":' AS BLOB)) > 0"""
-            " AND json_extract(CAST(data AS TEXT), '$.body.repository') IS NOT NULL"
-            " UNION SELECT node.id FROM closure JOIN edge ON edge.target = closure.id JOIN node"
-            " ON node.row_id = edge.source) SELECT id FROM closure",
+            " AND json_extract(CAST(data AS TEXT), '$.body.repository') IS NOT NULL",
             topic,
             f"@{cluster}",
             json.dumps(sorted(agents)),
+            json.dumps(list(ids)),
         )
         return {item_id for (item_id,) in rows}
 

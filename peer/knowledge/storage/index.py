@@ -193,7 +193,7 @@ class KnowledgeIndex(Store):
         if authors:
             postings = {word: self._list_row_ids_of(word, authors) for word in words}
             return postings, all(len(ids) < MAX_SCANNED_MATCHES for ids in postings.values())
-        counts = {word: count for word in words if (count := self._count_matches(word))}
+        counts = {word: count for word in words if (count := self.count_matches(word))}
         rare = [word for word, count in counts.items() if count < MAX_SCANNED_MATCHES]
         sql = "SELECT json_group_array(rowid) FROM knowledge_fts WHERE knowledge_fts MATCH ?"
         postings = {word: self._read_row_ids(sql, _quote_term(word)) for word in rare}
@@ -531,7 +531,7 @@ class KnowledgeIndex(Store):
             The quoted terms, and a row id above which to search. It is 0 unless even the rarest
             term has too many matches.
         """
-        counts = {word: self._count_matches(word) for word in words}
+        counts = {word: self.count_matches(word) for word in words}
         rarest = _select_rarest_words(counts)
         terms = list(map(_quote_term, rarest))
         rows = []
@@ -544,7 +544,8 @@ class KnowledgeIndex(Store):
             )
         return terms, int(rows[0][0]) if rows else 0
 
-    def _count_matches(self, word: str) -> int:
+    def count_matches(self, word: str) -> int:
+        """Count the indexed nodes with a word, up to `MAX_SCANNED_MATCHES`. Call `update` first."""
         # Common words take longest to count, and recur in a series of searches.
         [(count,)] = self._db.read_cached(
             "SELECT count(*) FROM (SELECT 1 FROM knowledge_fts WHERE knowledge_fts"

@@ -49,7 +49,7 @@ from peer.trust.governance.authorization import (
 from peer.trust.governance.escalations import send_escalations
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
-from soma_protocol.governance.documents import describe_halts
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, describe_halts
 from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
@@ -403,8 +403,22 @@ def _exchange_copies(peer: LocalPeer, report: TickReport, *, may_write: bool) ->
 
 def _finish_erasures(tick: Tick) -> None:
     home = tick.peer.home
+    _erase_relays_of_replaced_bridges(tick.peer)
     home.erasures.erase_orphans(home.state.age_days)
     home.erasures.purge_if_needed()
+
+
+def _erase_relays_of_replaced_bridges(peer: LocalPeer) -> None:
+    """Give up the copies in a hierarchy that no retraction or erasure could follow (LINK-123)."""
+    pairs = peer.home.erasures.list_vertical_bridges(peer.identity.cluster)
+    if not pairs or (roster := get_authorization(peer).roster) is None:
+        return
+    roles = {(each.name, role) for each in roster.members if each.active for role in each.roles}
+    for bridge, source in pairs:
+        role = LINK_ROLE_PREFIX + source
+        if (peer.short_name(bridge), role) not in roles and any(role == held for _, held in roles):
+            with peer.home.transaction():
+                peer.home.erasures.erase_relays(bridge, source)
 
 
 def _save_report(peer: LocalPeer, report: TickReport) -> None:

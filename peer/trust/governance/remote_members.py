@@ -280,6 +280,9 @@ def _accept_chain(peer: LocalPeer, cluster: str, data: bytes) -> bool:
     with peer.home.db.atomic():
         store_proofs(peer.home, cluster, proofs)
         peer.home.state.put(state_keys.REMOTE_ROSTER_AT[cluster], latest_roster_ms)
+        if is_below(cluster, peer.identity.cluster):
+            member_count = sum(member.active for member in roster.members)
+            peer.home.state.put(state_keys.REMOTE_MEMBER_COUNT[cluster], member_count)
     return True
 
 

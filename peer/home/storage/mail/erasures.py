@@ -71,6 +71,25 @@ class ErasureStore(Store):
         rows = self._db.read("SELECT hash FROM erased_item WHERE day >= ? ORDER BY hash", day)
         return [id_of_hash(row[0]) for row in rows]
 
+    def list_vertical_bridges(self, cluster: str) -> list[tuple[str, str]]:
+        """Return the (bridge, source) pairs that have forwarded from above or below a cluster."""
+        return self._db.read_cached(
+            "SELECT DISTINCT bridge, source FROM forward_count"
+            " WHERE source GLOB '*.' || ?1 OR ?1 GLOB '*.' || source",
+            cluster,
+        )
+
+    def erase_relays(self, bridge: str, source: str) -> None:
+        """Erase the relays in which a bridge brought insights from a cluster."""
+        for (relay_id,) in self._db.read(
+            "SELECT DISTINCT relay FROM forwarded_item JOIN node USING (id) WHERE bridge = ?"
+            " AND source = ? AND kind = 'insight' ORDER BY relay",
+            bridge,
+            source,
+        ):
+            self._erase_content(bridge, relay_id)
+        self._db.write("DELETE FROM forward_count WHERE bridge = ? AND source = ?", bridge, source)
+
     def erase_orphans(self, day: int) -> None:
         """Erase the items from other clusters that every bridge that forwarded them took back.
 
@@ -83,7 +102,7 @@ class ErasureStore(Store):
 
         knowledge = NodeStore(self._db)
         with self._db.transaction():
-            for item_id in RelayStore(self._db).collect_orphans():
+            for item_id in RelayStore(self._db).collect_orphans(day):
                 node = knowledge.get(item_id)
                 if node is not None and knowledge.erase(node.author, item_id, strip_content):
                     self._erase_copies(item_id)

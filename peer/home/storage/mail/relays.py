@@ -12,14 +12,15 @@ from peer.home.storage.database import Database, Store
 
 WITHDRAWN_RELAY = "withdrawn"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
 _COPY_WITH_RELAY = (
-    "INSERT OR IGNORE INTO forwarded_item SELECT id, ?, bridge, source, key, day"
-    " FROM forwarded_item"
+    "INSERT OR REPLACE INTO forwarded_item SELECT id, ?, bridge, source, key,"
+    " coalesce(?, day) FROM forwarded_item"
 )
+BUDGET_DAYS = 7  # A budget counts today and this many days before.
 ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
 
 
 class RelayStore(Store):
-    """The table `forwarded_item`. Writes require a transaction."""
+    """The tables `forwarded_item` and `forward_count`. Writes require a transaction."""
 
     def record_forwarded(
         self, ids: Iterable[str], key: str, relay_id: str, bridge: str, source: str, day: int
@@ -34,10 +35,29 @@ class RelayStore(Store):
             source: The cluster that they were forwarded from.
             day: The home's age in days.
         """
+        ids = set(ids)
+        if source:  # Direct mail has none.
+            sql = "SELECT DISTINCT id FROM forwarded_item WHERE +bridge = ? AND day >= ?"
+            charged = self._db.read_batched(
+                f"{sql} AND id IN (:batch)", ids, bridge, day - BUDGET_DAYS
+            )
+            self.charge(bridge, source, day, len(ids) - len(list(charged)))
         self._db.write_many(
             "INSERT OR IGNORE INTO forwarded_item VALUES (?, ?, ?, ?, ?, ?)",
             [(item_id, relay_id, bridge, source, key, day) for item_id in ids],
         )
+
+    def charge(self, bridge: str, source: str, day: int, count: int) -> None:
+        """Add a number of items, which may be negative, to a bridge's count for a day."""
+        where = "WHERE bridge = ?1 AND source = ?2 AND day"
+        update = f"UPDATE forward_count SET count = max(count + ?4, 0) {where} = ?3"
+        if not self._db.write(update, bridge, source, day, count):
+            self._db.write(
+                f"DELETE FROM forward_count {where} < ?3", bridge, source, day - BUDGET_DAYS
+            )
+            self._db.write(
+                "INSERT INTO forward_count VALUES (?, ?, ?, max(?, 0))", bridge, source, day, count
+            )
 
     def list_outgoing_relays(self, item_id: str) -> list[tuple[str, int | None, int | None]]:
         """Return the wrappers (relays) in which a message to another cluster was given to bridges.
@@ -52,18 +72,18 @@ class RelayStore(Store):
             item_id,
         )
 
-    def collect_orphans(self) -> list[str]:
+    def collect_orphans(self, day: int) -> list[str]:
         """Return the ids of the forwarded items that all bridges took back since the last call.
 
-        Their records are kept, so they still count against the bridge's quota and are not treated
-        as new if they arrive again.
+        Their records are kept with `day`, the home's age, so that a bridge can bring them again,
+        and they are not treated as new then.
         """
         rows = self._db.read(
             "SELECT DISTINCT id FROM forwarded_item AS withdrawn WHERE relay = '' AND NOT EXISTS"
             f" (SELECT 1 FROM forwarded_item WHERE id = withdrawn.id AND {ACTIVE_RELAY_SQL})"
             " ORDER BY id"
         )
-        self._db.write(f"{_COPY_WITH_RELAY} WHERE relay = ''", WITHDRAWN_RELAY)
+        self._db.write(f"{_COPY_WITH_RELAY} WHERE relay = ''", WITHDRAWN_RELAY, day)
         self._db.write("DELETE FROM forwarded_item WHERE relay = ''")
         return [row[0] for row in rows]
 
@@ -101,5 +121,5 @@ def withdraw_relay(db: Database, relay_id: str) -> None:
 
     The items in it are kept until a tick has checked whether another bridge forwarded them too.
     """
-    db.write(f"{_COPY_WITH_RELAY} WHERE relay = ?", "", relay_id)
+    db.write(f"{_COPY_WITH_RELAY} WHERE relay = ?", "", None, relay_id)
     db.write("DELETE FROM forwarded_item WHERE relay = ?", relay_id)
