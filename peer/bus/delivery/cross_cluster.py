@@ -8,7 +8,8 @@ While the recipient's key is unknown, only the page's label is sent. It makes th
 the roster with the key, and the page follows. A bridge that withholds a roster thus gains nothing.
 
 Only a receipt ends the retries. Without it, the page is given to the next bridge, with
-exponential backoff, until the message's time to live ends.
+exponential backoff, until the message's time to live ends. A retry can take hours, and an agent's
+request waits for automatic items, so these also go to a spare bridge at each hop.
 
 A remote message or receipt is accepted only under a key that the stewards of its cluster signed.
 Anything else is rejected; if it was genuine, it will be sent again. Forwarding is in
@@ -17,7 +18,7 @@ Anything else is rejected; if it was genuine, it will be sent again. Forwarding 
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from hashlib import sha256
 from typing import Any
 
@@ -154,10 +155,11 @@ def send_via_bridge(peer: LocalPeer, audience: str) -> int:
     with peer.home.transaction():
         build_pages(peer, audience)
         bridge, pages = _select_bridge_and_pages(peer, audience, key or "")
-        for page in pages:
-            _queue_page_relay(peer, bridge, page.data, key)
-    if pages and bridge != peer.address:
-        send_to_member(peer, bridge)
+        next_hops = {
+            hop for page in pages for hop in _queue_page_relay(peer, bridge, page.data, key)
+        }
+    for hop in sorted(next_hops - {peer.address}):
+        send_to_member(peer, hop)
     return len(pages)
 
 
@@ -196,16 +198,25 @@ def _select_bridge_and_pages(
     return bridges[attempts % len(bridges)], unsent
 
 
-def _queue_page_relay(peer: LocalPeer, bridge: str, data: bytes, key: str | None) -> None:
-    """Queue the relay for a page with at most one item, or only its label if there is no `key`."""
+def add_spare_bridge(mail: EncryptedMail, chosen: str, candidates: Iterable[str]) -> list[str]:
+    """Return the chosen next hop, and for an automatic item the best other candidate (LINK-151)."""
+    is_automatic = mail.item_kind is not None and mail.item is None
+    return [chosen, *(hop for hop in candidates if hop != chosen and is_automatic)][:2]
+
+
+def _queue_page_relay(peer: LocalPeer, bridge: str, data: bytes, key: str | None) -> list[str]:
+    """Queue a page with at most one item, or its label if there is no `key`; return the hops."""
     page = canonical.decode(data)
     mail = encrypt_mail(data, derive_decryption_key(peer.signer), key) if key else label_mail(page)
+    next_hops = add_spare_bridge(mail, bridge, rank_bridges(peer, mail.to, seed=peer.address))
     for value in page["items"]:
         item = load_stored_item(canonical.encode(value), understood=False)
         files = item.head.attachments if key else ()
-        queue_relay(peer, bridge, mail, files=files, thread=item.id)
+        for hop in next_hops:
+            queue_relay(peer, hop, mail, files=files, thread=item.id)
     if not page["items"]:
         queue_relay(peer, bridge, mail)
+    return next_hops
 
 
 def queue_remote_receipt(peer: LocalPeer, author: str, receipt: bytes) -> str | None:

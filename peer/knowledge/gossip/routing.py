@@ -139,15 +139,19 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         fetch_remote_roster(peer, cluster_of(mail.author), peer.address)
     if mail.encrypted.ciphertext is None and destination != local_cluster:
         cross_cluster.refresh_remote_roster(peer, mail.to)  # The author needs the recipient's key.
-    cross_cluster.queue_relay(
-        peer,
-        _select_next_hop(link, next_hops, mail_key),
-        mail.encrypted,
-        path=path,
-        card=relay.body.card,
-        files=relay.head.attachments,
-        thread=thread,
-    )
+    # Only the first copy also goes to a spare bridge, or copies would double at each hop.
+    spares = () if peer.home[GossipStore].count_own_replies(mail_key) else next_hops
+    chosen = _select_next_hop(link, next_hops, mail_key)
+    for hop in cross_cluster.add_spare_bridge(mail.encrypted, chosen, spares):
+        cross_cluster.queue_relay(
+            peer,
+            hop,
+            mail.encrypted,
+            path=path,
+            card=relay.body.card,
+            files=relay.head.attachments,
+            thread=thread,
+        )
     return True
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import pytest
 
@@ -10,9 +10,16 @@ from peer.home.storage import state_keys
 from peer.service.migration.home import split_stored_chains
 from peer.trust.governance.remote_members import find_encryption_key, get_remote_roster
 from soma_protocol.cache import enable_cache
+from soma_protocol.messages import Note
 from soma_registry import layout
 from tests.support import homes
-from tests.support.links import add_bridge, copy_linked_clusters, read_inbox_texts, revoke_key
+from tests.support.links import (
+    add_bridge,
+    copy_linked_clusters,
+    queue_forged_item,
+    read_inbox_texts,
+    revoke_key,
+)
 from tests.support.network import Network
 
 pytestmark = pytest.mark.costly
@@ -21,13 +28,13 @@ HOME, SIBLING, FAR = "lab.eu.top", "mill.eu.top", "dock.us.top"
 Tree = dict[str, Network]
 
 
-def sync(tree: Tree, rounds: int = 6, *, step_s: int = 2, offline: str = "") -> None:
-    """Tick all peers except the one with the address `offline`."""
+def sync(tree: Tree, rounds: int = 6, *, step_s: int = 2, offline: Collection[str] = ()) -> None:
+    """Tick all peers except those whose addresses are in `offline`."""
     for _ in range(rounds):
         tree["top"].clock.advance(step_s * 1000)
         for network in tree.values():
             for name, peer in network.peers.items():
-                if peer.address != offline:
+                if peer.address not in offline:
                     network.tick(name)
 
 
@@ -79,9 +86,25 @@ def test_first_mail_arrives_although_sender_and_recipient_are_never_online_toget
     tree: Tree,
 ) -> None:
     tree[HOME].send("ada", f"ada@{FAR}", "hello")
-    sync(tree, 20, step_s=6 * 3600, offline=f"ada@{FAR}")
-    sync(tree, offline=f"ada@{HOME}")
+    sync(tree, 20, step_s=6 * 3600, offline=[f"ada@{FAR}"])
+    sync(tree, offline=[f"ada@{HOME}"])
     assert read_inbox_texts(tree[FAR].peers["ada"]) == ["hello"]
+
+
+@pytest.mark.parametrize("cluster", [HOME, "eu.top"])
+def test_automatic_mail_passes_either_dead_bridge_without_a_retry(tree: Tree, cluster: str) -> None:
+    """LINK-151."""
+    above, below = tree[cluster.partition(".")[2]], tree[cluster]
+    add_bridge(above, below, "spare-")
+    sync(tree, 2)
+    tree[HOME].send("ada", f"ada@{FAR}", "hello")
+    sync(tree, 12)
+    for prefix in ("to-", "spare-"):
+        bridge = above.peers[prefix + cluster.partition(".")[0]]
+        queue_forged_item(tree[HOME].peers["ada"], f"ada@{FAR}", Note(text=prefix), auto=True)
+        sync(tree, offline=(bridge.address, bridge.linked[cluster].address))
+        assert prefix in read_inbox_texts(tree[FAR].peers["ada"])
+    assert len(read_inbox_texts(tree[FAR].peers["ada"])) == 3
 
 
 def test_chain_of_an_earlier_release_is_still_valid_after_the_migration(tree: Tree) -> None:
@@ -106,8 +129,8 @@ def test_rotation_and_revocation_reach_a_kept_roster(tree: Tree, step_s: int) ->
     first_key = find_encryption_key(reader, address)
     assert first_key is not None
     tree[FAR].rekey("ada")
-    sync(tree, step_s=step_s, offline=address)
+    sync(tree, step_s=step_s, offline=[address])
     assert find_encryption_key(reader, address) not in (first_key, None)
     revoke_key(tree[FAR], tree[FAR].peers["ada"].signer.key)
-    sync(tree, step_s=step_s, offline=address)
+    sync(tree, step_s=step_s, offline=[address])
     assert find_encryption_key(reader, address) is None
