@@ -28,7 +28,7 @@ from peer.agents.snapshots.changes import load_changes
 from peer.agents.status import open_agent_records
 from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnStore
+from peer.agents.turns.store import CANCELLED, LINKED, Cause, TurnRecord, TurnStore
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.home.extension_points import list_hooks
@@ -149,7 +149,8 @@ class TeamRecords:
 
         def find(peer: LocalPeer) -> Cause | None:
             store = peer.home[TurnStore]
-            return store.find_cause("message", item_id) or store.find_cause(kind, item_id)
+            causes = (store.find_cause(each, item_id) for each in ("message", LINKED, kind))
+            return next(filter(None, causes), None)
 
         return self.read(agent, find)
 
@@ -242,7 +243,7 @@ def _refer_to(agent: LocalPeer, item_id: str) -> Span:
 def _describe_origin(agent: LocalPeer, turn: TurnRecord, requests: Sequence[Cause]) -> Span:
     first = next(iter(json.loads(turn.causes)), {"kind": "event", "id": "", "text": ""})
     kind, subject = str(first["kind"]), str(first["id"])
-    if is_item_cause(kind):
+    if is_item_cause(kind) or kind == LINKED:
         return _refer_to(agent, subject)
     text = next((cause.text for cause in requests if cause.subject == subject), first["text"])
     return Span(

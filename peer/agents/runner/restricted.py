@@ -23,6 +23,7 @@ from soma_protocol.errors import UsageError
 
 MAX_DURATION_MS = 5 * 60_000
 MAX_BLOCKING_MS = 60_000  # After this time, it gives way to the agent's own work.
+_ROOT = "/tmp" if os.name == "posix" else None  # TMPDIR may be a place that no sandbox can mount.
 
 
 class RestrictedRun(RunningTurn):
@@ -41,7 +42,7 @@ class RestrictedRun(RunningTurn):
         own = self.config
         if not (own.answers_linked and self._is_permitted()):
             raise UsageError(WITHDRAWN)
-        with open_temporary_directory(f"{SANDBOX_FOLDER_PREFIX}answer-") as temporary:
+        with open_temporary_directory(f"{SANDBOX_FOLDER_PREFIX}answer-", _ROOT) as temporary:
             directory = os.path.realpath(temporary)
             if not own.engines:  # An engine has these in its prompt.
                 copy_permitted_files(self.peer, directory)
