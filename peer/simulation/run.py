@@ -34,6 +34,7 @@ from peer.bus.mail.send import build_message_body, send_items
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
 from peer.knowledge.gossip.selection import AWAITING_REPORT
+from peer.knowledge.questions.history import is_assigned_here
 from peer.knowledge.storage.gossip import GossipStore
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
@@ -158,6 +159,7 @@ class _Simulation:
         self._homes = HomePool(Path(folder, "homes"))
         self._recorder = Recorder()
         self._meter = LoadMeter({name: layout.compute_level(name) for name in layout.clusters})
+        self._askers: set[str] = set()  # The addresses of the peers that have asked everyone.
         self._turns: list[SimulatedTurn] = []
         self._services: dict[str, SimulatedServices] = {}  # By the address of their agent.
 
@@ -368,10 +370,13 @@ class _Simulation:
         if not published:
             return
         readers = {name for kind, data in published for name in self._list_readers(kind, data)}
+        may_be_late_match = all(kind == "relay" for kind, _ in published)
         for other in self._clusters[node.peer.identity.cluster].nodes.values():
             if not readers.isdisjoint((ALL, other.peer.name, other.peer.address)):
                 self._wake(other, DELIVERY_MS)
-            elif other.peer.linked and other is not node:
+            elif (other.peer.linked and other is not node) or (
+                may_be_late_match and other.peer.address in self._askers
+            ):
                 self._wake(other, BRIDGE_DELAY_MS)
 
     def _list_readers(self, kind: str, data: bytes) -> list[str]:
@@ -381,6 +386,7 @@ class _Simulation:
         fields = canonical.decode(data)
         body = fields.get("body", {})
         if kind == "question":
+            self._askers.add(fields["author"])
             return [fields["author"], *body.get("preferred_peers", ())]
         question = self._recorder.messages.get(fields.get("thread", ""))
         return [body.get("peer") or (question.sender if question else ALL)]
@@ -429,15 +435,20 @@ class _Simulation:
         opener = services.open_transport if services else None
         if (turn := run_turn_in_process(agent, call, self._make_peer, opener)) is None:
             return
+        causes = json.loads(turn.causes)
         self._turns.append(
             SimulatedTurn(
                 agent=agent.address,
                 time_s=self._now_ms // 1000,
-                causes=[cause["kind"] for cause in json.loads(turn.causes)],
+                causes=[cause["kind"] for cause in causes],
                 outcome="done" if turn.outcome == "done" else "failed",
                 summary=hide_folder(turn.summary, self._folder),
                 error=hide_folder(turn.error, self._folder),
                 traceback="".join(tracebacks),
             )
         )
+        if any(
+            cause["kind"] == "linked" or is_assigned_here(agent, cause["id"]) for cause in causes
+        ):
+            self._wake(node, DELIVERY_MS)  # Its tick sends the outcome to the asker.
         self._notice_items(node)

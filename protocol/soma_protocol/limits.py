@@ -71,6 +71,7 @@ glob_chars_max = 200
 contributors_max = 16  # Other peers that have influenced a lesson.
 preferred_peers_max = 3  # Experts that a question addresses first.
 question_open_days = 7  # An unanswered question is followed up for this long.
+linked_wait_ms = 1_800_000  # For a search report, or an agent, before an asker gets its result.
 erased_max = 256  # Hashes in an erasure.
 request_bytes_max = 63 * 1024  # The item inside an approval request.
 earlier_epochs_max = 64

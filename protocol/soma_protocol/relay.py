@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 OPINION_KINDS: Final = (Dispute.kind, Endorsement.kind, Retraction.kind)
 LOCAL_TOPIC: Final = "local"  # Items with this topic are never forwarded to another cluster.
+OFFER_TOPIC: Final = "answers-linked"  # The author of such an insight answers other clusters.
 
 
 def cluster_of(address: str) -> str:

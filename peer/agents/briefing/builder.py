@@ -2,7 +2,8 @@
 
 The request, its answers and the parent of a reply are complete. Any other message may be cut, but
 keeps its id, by which it can be read. `omitted` counts the entries that are left out.
-Nothing that an untrusted peer wrote is included, except admitted insights (CAUSE-1).
+Nothing that an untrusted peer wrote is included, except admitted insights and the answer of a
+linked agent that was asked (CAUSE-1).
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ from peer.agents.snapshots.changes import list_file_notices
 from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
+from peer.agents.turns.outcomes import SEARCH, SILENCE
 from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import is_in_doubt
 from peer.agents.workspace.store import list_current_proposals
@@ -99,7 +101,8 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     journal, omitted["journal"] = list_journal(peer, turn, before_id=turn.id)
     is_scheduled = any(cause.routine == HEARTBEAT for cause in given)
     checklist = read_checklist(config.directory) if is_scheduled else ""
-    subjects = [message.text for message in (*messages, *continued)]
+    subjects = [causes.get_text(question) for question in _list_asked(peer, given)]
+    subjects += [message.text for message in (*messages, *continued)]
     subjects += [cause.text for cause in given if cause.routine not in ("", HEARTBEAT)]
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
@@ -193,6 +196,34 @@ def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> list[T
     return events
 
 
+def _list_asked(peer: LocalPeer, given: Sequence[Cause]) -> list[StoredMessage]:
+    """Return the agent's own questions whose results are among a turn's causes."""
+    ids = [cause.subject.partition("/")[0] for cause in given if cause.kind in (SEARCH, SILENCE)]
+    return [message for item_id in dict.fromkeys(ids) if (message := find_message(peer, item_id))]
+
+
+def _load_expert_answers(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMessage]:
+    questions = _list_asked(peer, given)
+    if not questions:
+        return []
+    from peer.knowledge.questions.findings import find_expert_answer  # Few turns need it.
+
+    return [
+        TurnMessage(
+            answer.id,
+            answer.author,
+            peer.name,
+            answer.kind,
+            causes.get_text(answer),
+            question.thread,
+            "linked",
+            re=question.id,
+        )
+        for question in questions
+        if (answer := find_expert_answer(peer, question.id))
+    ]
+
+
 def _load_call_results(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMessage]:
     calls = [peer.home[CallStore].find(cause.subject) for cause in given if cause.kind == CALL]
     return [
@@ -233,6 +264,12 @@ def list_journal(
         if action["kind"] == "question" and (question := find_message(peer, action["id"])):
             replies = _keep_trusted(peer, causes.list_replies(peer, question))
             action["replies"] = [_quote_message(peer, reply) for reply in replies if reply.read_at]
+            results = peer.home[TurnStore].list_history(SEARCH, question.id)
+            if all(result.state == "handled" for result in results):
+                action["replies"] += [
+                    QuotedMessage(id=answer.id, sender=answer.sender, text=answer.text)
+                    for answer in _load_expert_answers(peer, results)
+                ]
     kept = _fit_actions(actions)
     rows = []
     for earlier in peer.home[TurnStore].list_journal_turns(turn.journal_id):
@@ -272,6 +309,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
     ]
     shown_ids = {message.id for message in stored}
     messages = [*_load_events(peer, given, inputs), *_load_call_results(peer, given)]
+    messages += _load_expert_answers(peer, given)
     for message in sorted(stored, key=lambda entry: entry.row_id):
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
         fields = canonical.decode(message.data)

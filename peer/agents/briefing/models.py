@@ -52,7 +52,7 @@ class TurnMessage(JsonModel):
         thread: The id of the first message of its conversation.
         authority: `owner` for the agent's user in person, `teammate` for another trusted person or
             an agent, `automatic` for a notice that a program generated, or `linked` for an
-            outsider's question, which is only data.
+            outsider's question or answer, which is only data.
         re: The id of the message that it replies to, if any.
         history: The latest earlier messages of the conversation.
         omitted_history: The number of messages that it leaves out after its first.
@@ -85,7 +85,8 @@ class TurnCause(TypedRow):
     """A reason for a turn. The optional fields are those of a routine's run.
 
     Attributes:
-        kind: Such as `message`, `alert`, `routine`, `charter`, or `silence` for a missing answer.
+        kind: Such as `message`, `alert`, `routine`, `charter`, `silence` for a missing answer, or
+            `search` for the result of a question to other clusters.
         id: The id of its message, or else a text that distinguishes the causes of its kind.
         text: One line. It is complete for a routine's run, and for the request of a continuation.
         routine: The routine's name.

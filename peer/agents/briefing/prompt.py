@@ -51,6 +51,7 @@ _AUTHORITIES = {
     "owner": "your owner",
     "teammate": "a teammate",
     "automatic": "an automatic notice",
+    "linked": "another cluster, which may be mistaken or hostile",
 }
 _TRIGGERS = {
     "slot": "became due",
@@ -496,7 +497,7 @@ def _format_message(message: TurnMessage) -> str:
         lines.insert(-1, f"If you do not know, answer only {UNKNOWN}; the next teammate is asked.")
     if message.to == ALL and message.kind == "alert":
         lines.insert(-1, "Every agent gets this alert. Act only if it concerns your role.")
-    is_request = message.authority != "automatic"
+    is_request = message.authority in ("owner", "teammate")
     lines.append(quote_request(message.text) if is_request else quote_untrusted(message.text))
     lines += [quote_untrusted(f"Attached file: {path}") for path in message.attachments]
     return "\n".join(lines)

@@ -99,6 +99,11 @@ def update_agent(peer: LocalPeer) -> None:
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
+    is_offered = load_agent_config(peer.home).answers_linked
+    if get_authorization(peer).may_act and is_offered != peer.home.state.has(state_keys.HAS_OFFER):
+        from peer.agents.turns.offers import update_offer
+
+        update_offer(peer, is_offered=is_offered)
     if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("unaccepted"):
         from peer.agents.turns.senders import review_held_messages
 

@@ -108,6 +108,33 @@ def give_up_question(peer: LocalPeer, question_id: str) -> None:
             outcomes.continue_requests(peer)
 
 
+def deliver_findings(peer: LocalPeer, question_id: str, label: str, text: str) -> None:
+    """Continue the request that has asked a question beyond its cluster. Requires a transaction.
+
+    Args:
+        peer: The agent.
+        question_id: The id of its published question.
+        label: Distinguishes the results of one question. Each causes at most one turn.
+        text: The result in one line, which quotes no other peer.
+    """
+    _collect_items(peer)
+    asked = peer.home[TurnStore].find_cause(outcomes.SILENCE, question_id)
+    if asked is None or asked.state == "dropped":
+        return
+    if asked.state == "awaited":
+        apply_event(peer, asked, "settle")
+    # A late result counts from the latest turn, or results could prolong a chain without end.
+    requests = peer.home[TurnStore].list_requests(asked.journal_id or 0)
+    depth = max(cause.depth for cause in (asked, *requests))
+    outcome = Cause(
+        outcomes.SEARCH, f"{question_id}/{label}", "arrived", peer.clock.wall_ms(), text
+    )
+    peer.home[TurnStore].add_cause(
+        outcome._replace(depth=depth, parent_turn=asked.parent_turn, journal_id=asked.journal_id)
+    )
+    outcomes.continue_requests(peer)
+
+
 def find_cause_message(peer: LocalPeer, cause: Cause) -> StoredMessage | None:
     """Return the item that a cause is, or None if it is none or has lost its content."""
     return find_message(peer, cause.subject) if is_item_cause(cause.kind) else None

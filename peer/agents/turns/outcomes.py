@@ -21,6 +21,7 @@ from soma_protocol.page import ALL
 
 ANSWER_TIMEOUT_MS = DAY_MS
 SILENCE = "silence"  # The kind of a question's cause. A turn sees it only if no answer has come.
+SEARCH = "search"  # The kind of the result of a question that has left its cluster.
 _REPLY_KINDS = (Note.kind, Answer.kind, Completion.kind)
 
 
@@ -55,11 +56,22 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
             outcome._replace(parent_turn=asked.parent_turn, journal_id=asked.journal_id)
         )
     is_final = not (head.is_interim or (asked.state == "awaited" and _may_be_early(reply)))
+    is_final = is_final and not _precedes_search(peer, asked, reply)
     if head.is_interim and "reopen" in TRANSITIONS[asked.state]:
         apply_event(peer, asked._replace(added_at=now_ms, text="", turn_id=None), "reopen")
     elif is_from_audience and is_final and "settle" in TRANSITIONS[asked.state]:
         apply_event(peer, asked, "settle")
     return True
+
+
+def _precedes_search(peer: LocalPeer, asked: Cause, reply: StoredMessage) -> bool:
+    """Return whether a reply only quotes an insight, while a region may have better ones."""
+    node = peer.home.nodes.get(asked.subject) if reply.auto and reply.kind == Answer.kind else None
+    if node is None:
+        return False
+    from peer.knowledge.questions import findings  # An idle tick does not need it.
+
+    return findings.is_searched_above(peer) and findings.has_left_cluster(peer, node)
 
 
 def _may_be_early(reply: StoredMessage) -> bool:
@@ -90,7 +102,9 @@ def settle_reordered_questions(peer: LocalPeer) -> None:
             (pair for pair in replies if pair[0].author == author),
             key=lambda pair: (pair[1].at, pair[0].seq or 0, pair[0].row_id),
         )
-        is_final = not (head.is_interim or _may_be_early(last))
+        is_final = not (
+            head.is_interim or _may_be_early(last) or _precedes_search(peer, cause, last)
+        )
         if is_final and find_allowed_ids(peer, Action.WAKE, [last]):
             apply_event(peer, cause, "settle")
 

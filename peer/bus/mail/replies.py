@@ -141,10 +141,13 @@ def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], Sto
         The recipients and the item.
     """
     message = peer.home.messages.get(prefix)
-    if message.is_internal and message.auto and message.kind == Answer.kind:
+    is_unsigned = message.audience == peer.address and message.key is None
+    if is_unsigned and message.auto and message.kind == Answer.kind:
         body = load_stored_item(message.data, understood=True).body
-        assert isinstance(body, Answer)
-        return resolve_opinion_target(peer, body.insights[0])
+        cited = peer.home.nodes.get_many(body.insights[:1]) if isinstance(body, Answer) else {}
+        for node in cited.values():
+            if message.is_internal or node.author == message.author:
+                return resolve_opinion_target(peer, node.id)
     is_received = not (message.is_local or message.is_internal)
     if message.kind == Answer.kind and message.audience == peer.address and is_received:
         return [message.author], message

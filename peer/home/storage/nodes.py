@@ -226,22 +226,51 @@ class NodeStore(Store):
         )
         return nodes[0] if nodes else None
 
-    def list_questions(self, first_day: int, max_nodes: int, except_to: str) -> list[KnowledgeNode]:
+    def list_questions(
+        self, first_day: int, max_nodes: int, ids: Collection[str] | None
+    ) -> list[KnowledgeNode]:
         """Return recent questions, selected from all authors in round-robin order, newest first.
 
         Args:
             first_day: The home's age in days from which they count.
             max_nodes: The maximum number of nodes.
-            except_to: A full address, or "". Other peers' direct questions to it are left out.
+            ids: The ids to select from, or None for all.
         """
         # Row ids increase with time, so older nodes need not be scanned.
         is_question = "kind = 'question' AND kind <> 'insight'"
         condition = (
-            f"{is_question} AND (audience <> ?2 OR author = ?2) AND row_id > coalesce((SELECT"
+            f"{is_question} AND row_id > coalesce((SELECT"
             f" row_id FROM node WHERE {is_question} AND received_day < ?1 ORDER BY 1 DESC), 0)"
         )
+        if ids is not None:
+            condition = "id IN (SELECT value FROM json_each(?2))"
+            condition += " AND +kind = 'question' AND received_day >= ?1"
         clause = build_round_robin_clause(condition, "?3")
-        return self._select_nodes(f"{clause} ORDER BY row_id DESC", first_day, except_to, max_nodes)
+        id_list = canonical.encode(sorted(ids or ())).decode()
+        return self._select_nodes(f"{clause} ORDER BY row_id DESC", first_day, id_list, max_nodes)
+
+    def list_changed_questions(self, node_row_id: int, item_row_id: int) -> set[str]:
+        """Return ids that include each question that is new, retracted or reported on.
+
+        Questions that were published in another cluster are not listed as new.
+
+        Args:
+            node_row_id: Only later nodes count.
+            item_row_id: Only later items count.
+        """
+        parent = "json_extract(CAST(data AS TEXT), '$.re')"
+        rows = self._db.read(
+            f"WITH replied (id) AS (SELECT {parent} FROM item WHERE row_id > ?2"
+            " AND +kind IN ('research', 'retraction') AND understood)"
+            f" SELECT id FROM replied UNION SELECT {parent} FROM item WHERE id IN replied"
+            " UNION SELECT id FROM item WHERE row_id > ?2 AND +kind = 'question'"
+            f" UNION SELECT CASE kind WHEN 'question' THEN id ELSE {parent} END FROM node"
+            " WHERE row_id > ?1 AND +kind IN ('question', 'retraction')"
+            " AND EXISTS (SELECT 1 FROM item WHERE item.id = node.id)",
+            node_row_id,
+            item_row_id,
+        )
+        return {item_id for (item_id,) in rows if isinstance(item_id, str)}
 
     def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
         """Return the sorted topics of each node, by row id."""

@@ -89,6 +89,9 @@ REQUESTED_CHANGES = BytesKey("requested_changes")  # The digest of the news that
 LAST_RETENTION_DAY = IntKey("last_retention_day")
 FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
 QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
+QUESTION_ITEM_CURSOR = IntKey("question_item_cursor")  # An item's row id.
+FOLLOWED_QUESTIONS = TextKey("followed_questions")  # The ids of those that involve this peer.
+QUESTION_FINDINGS = KeyFamily(TextKey, "question_findings")  # Delivered milestones and matches.
 QUESTION_SEARCH_CURSOR = IntKey("question_search_cursor")  # A node's row id.
 
 # Owned by peer.bus.health. The clocks are as of the last tick.
@@ -197,6 +200,7 @@ AGENT_RETRY_DELAY_MS = IntKey("agent_retry_delay_ms")
 TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item scanned for causes.
 BRIEFED_ROW_ID = IntKey("briefed_row_id")  # The newest knowledge at the last briefing.
 TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last successful turn.
+HAS_OFFER = IntKey("has_offer")  # A flag: linked clusters were told that the agent answers.
 HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
 EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
 TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.

@@ -29,6 +29,7 @@ from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights
 from peer.interfaces.operations.message.reply import reply as reply_operation
+from peer.knowledge.questions.findings import is_searched_above
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.relay import LOCAL_TOPIC
 
@@ -155,6 +156,8 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
             written += f", {hit.hidden_reason}" if hit.hidden_reason else ""
             yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {written}:"
         yield quote_untrusted(one_line(hit.text, _MAX_HIT_CHARS))
+    if is_searched_above(peer.local):
+        yield "Distant clusters were not searched. A question to `all` searches them."
 
 
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
@@ -172,8 +175,9 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
     is_exported = exports_insights(peer.local.home)
     readers = name_readers(peer.local, is_exported=is_exported)
     readers += ", unless you set team_only" if is_exported else ""
+    reach = "searches distant clusters' knowledge, and " if is_searched_above(peer.local) else ""
     return [
-        _add_readers(send_message, f"A question to `all` is for {readers}.", is_exported),
+        _add_readers(send_message, f"A question to `all` {reach}is for {readers}.", is_exported),
         reply,
         read_message,
         _add_readers(share_insight, f"It is for {readers}.", is_exported),

@@ -39,6 +39,7 @@ from peer.trust.policy import Action, allows, build_classifier
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
+from soma_protocol.relay import OFFER_TOPIC
 from soma_protocol.words import split_query, split_words
 
 MAX_TEXT_CHARS = 8_000  # The middle of a longer text is ignored.
@@ -326,7 +327,8 @@ def _build_backed_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]
 
 def build_current_filter(peer: LocalPeer, scope: Scope) -> NodeFilter:
     """Return the filter for the current, unmuted insights in a scope."""
-    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
+    muted = [*list_muted(peer.home), OFFER_TOPIC]
+    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=muted)
     node_filter.exclude_withdrawn()
     node_filter.restrict_scope("squad", scope.squads)
     if not scope.any_repository:

@@ -113,6 +113,21 @@ def filter_linked(
     return _apply_rules(peer, scorer, Action.SHOW_INSIGHT, insights, is_admitted)
 
 
+def filter_for_person(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the insights that pass all rules but the first, for a text that no model gets."""
+    scorer = ReputationScorer(peer.home, peer.address)
+    return _apply_rules(peer, scorer, Action.SHOW_INSIGHT, nodes, lambda node: True)
+
+
+def admits_linked_author(peer: LocalPeer, author: str) -> bool:
+    """Return whether the local user or agent may get a linked author's unendorsed text."""
+    if not is_agent_home(peer.home):
+        return True
+    scorer = ReputationScorer(peer.home, peer.address)
+    is_open = reads_linked_insights(peer.home) and bool(_find_admitted_authors(scorer, [author]))
+    return is_open and not scorer.is_discredited(author)
+
+
 def _find_admitted_authors(scorer: ReputationScorer, authors: Collection[str]) -> set[str]:
     """Return the linked authors whose link requires no endorsement (LINK-32).
 

@@ -17,12 +17,17 @@ from peer.bus.mail.send import (
     compose_item,
     send_items,
 )
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.handlers import quote_insight
+from peer.home.storage.nodes import KnowledgeNode
+from peer.home.text import truncate
+from peer.knowledge.handlers import MAX_INSIGHT_CHARS, quote_insight
 from peer.knowledge.insights.scope import check_own_squad
+from peer.knowledge.questions.findings import CLOSE_COVERAGE, Matches, reaches_links
+from peer.knowledge.questions.linked import list_upward_bridges
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.questions.routing import resolve_responders, select_researcher
-from soma_protocol.messages import Answer, Question
+from soma_protocol.messages import Answer, Note, Question, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
@@ -70,7 +75,7 @@ def ask_question(
         question = replace(
             question, preferred_peers=resolve_responders(peer, preferred_peers, question.squad)
         )
-    elif researcher := select_researcher(peer, question, None):
+    elif _is_team_first(peer, question) and (researcher := select_researcher(peer, question, None)):
         question = replace(question, preferred_peers=(researcher,))
     insight = find_answering_insight(peer, question)
     answer = quote_insight(insight) if insight else None
@@ -90,6 +95,41 @@ def ask_question(
         answer=answer.text if answer else None,
         answer_id=answer_id,
     )
+
+
+def _is_team_first(peer: LocalPeer, question: Question) -> bool:
+    """Return False if linked clusters may save a teammate's turn, so that a tick decides."""
+    is_agent = is_agent_home(peer.home)
+    if not reaches_links(peer, question) or (peer.caller.is_agent and not is_agent):
+        return True
+    matches = Matches(peer, question.text)
+    if matches.is_best_linked and (is_agent or matches.expert):
+        return False
+    is_known_in_team = matches.coverage >= CLOSE_COVERAGE and not matches.is_best_linked
+    return is_known_in_team or not list_upward_bridges(peer)
+
+
+def store_findings(
+    peer: LocalPeer, question_id: str, matches: Iterable[KnowledgeNode], summary: str
+) -> None:
+    """Put the result of a question into a person's inbox. Must be called inside a transaction.
+
+    Args:
+        peer: The asker.
+        question_id: The question's id.
+        matches: Linked insights. Each becomes an unsigned quotation in its author's name, so that
+            no model gets it as the text of a trusted peer.
+        summary: The text of a closing note, which quotes no other peer.
+    """
+    options = ItemOptions(re=question_id, thread=question_id, depth=1)
+    note = compose_item(peer, Note(text=summary), options)
+    now_ms = peer.clock.wall_ms()
+    for node in matches:
+        text = f"{truncate(node.text, MAX_INSIGHT_CHARS)} (insight {node.id[:8]})"
+        head = replace(note.head, author=node.author, kind=Answer.kind, at=node.at)
+        quotation = build_item(head, Answer(text=text, insights=(node.id,)))
+        peer.home.received.add_direct(quotation, peer.address, now_ms)
+    peer.home.received.add_direct(note, peer.address, now_ms, is_internal=True)
 
 
 def store_own_answer(peer: LocalPeer, question_id: str, answer: Answer) -> str:

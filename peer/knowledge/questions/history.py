@@ -13,7 +13,7 @@ reports the outcome. Every peer can therefore tell who is researching what.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import cached_property
 
 from peer.home.item_kinds import load_stored_item
@@ -120,6 +120,11 @@ class QuestionHistory:
             for _, item in self._thread
             if isinstance(item.body, Answer) and item.head.re == self.id
         ]
+
+    @property
+    def has_own_reply(self) -> bool:
+        """Whether the local peer has replied with an item of any kind."""
+        return any(message.is_local and item.id != self.id for message, item in self._thread)
 
     @property
     def written_answers(self) -> list[Item]:
@@ -257,16 +262,13 @@ class QuestionHistory:
         }
 
 
-def list_recent_questions(peer: LocalPeer, *, with_direct: bool = True) -> list[QuestionHistory]:
-    """Return the questions that are still followed up, newest first.
-
-    Those that others have sent to this peer alone are included only `with_direct`.
-    """
+def list_recent_questions(
+    peer: LocalPeer, ids: Collection[str] | None = None
+) -> list[QuestionHistory]:
+    """Return the questions that are still followed up, or those among `ids`, newest first."""
     threads: dict[str, _Thread] = {}
     first_day = peer.home.state.age_days - limits.question_open_days
-    nodes = peer.home.nodes.list_questions(
-        first_day, MAX_QUESTIONS, "" if with_direct else peer.address
-    )
+    nodes = peer.home.nodes.list_questions(first_day, MAX_QUESTIONS, ids)
     return [
         QuestionHistory(peer, node, threads)
         for node in filter_by_squads(peer.home, list_own_squads(peer), nodes)
@@ -287,12 +289,27 @@ def find_closed_ids(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> set[str]
 def is_assigned_here(peer: LocalPeer, question_id: str) -> bool:
     """Return whether a question is open, and the local peer has its latest assignment (ASKED-7)."""
     node = peer.home.nodes.get(question_id)
-    if node is None:
+    if node is None or node.kind != Question.kind:
         return False
     question = QuestionHistory(peer, node, {})
     researchers = [assignment.researcher for assignment in question.assignments]
     is_closed = question.is_settled_for_asker or question.find_closing_answer()
     return researchers[-1:] == [peer.address] and not is_closed
+
+
+def is_awaiting_research(peer: LocalPeer, question: QuestionHistory) -> bool:
+    """Return whether an answer may still come from the latest researcher."""
+    if pending := question.pending_assignment:
+        return not is_silent(peer, pending)
+    if not question.assignments or question.assignments[-1].outcome != "answered":
+        return False
+    # The report can overtake the answer.
+    latest = question.assignments[-1]
+    has_arrived = any(
+        answer.head.author == latest.researcher and not question.is_quotation(answer)
+        for answer in question.answers
+    )
+    return not has_arrived and not is_silent(peer, latest)
 
 
 def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:

@@ -14,9 +14,8 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.messages import Research
-from soma_protocol.relay import linked_clusters
+from soma_protocol.relay import OFFER_TOPIC, cluster_of, is_below, linked_clusters
 
-OFFER_TOPIC = "answers-linked"
 SEARCHED = "searched"  # The step of a report on a search that has reached the top.
 PARTIAL = "partial"  # The step of a report on a search that has ended earlier.
 
@@ -27,9 +26,14 @@ def list_upward_bridges(peer: LocalPeer) -> list[str]:
     return [
         peer.full_address(member.name)
         for member in (roster.members if roster else ())
-        if any(peer.identity.cluster.endswith(f".{name}") for name in linked_clusters(member.roles))
+        if any(is_below(peer.identity.cluster, name) for name in linked_clusters(member.roles))
         if member.active
     ]
+
+
+def is_from_below(peer: LocalPeer, address: str) -> bool:
+    """Return whether a full address is in a cluster below a peer's own, so a bridge searches."""
+    return is_below(cluster_of(address), peer.identity.cluster)
 
 
 def find_search_report(peer: LocalPeer, question_id: str) -> str:

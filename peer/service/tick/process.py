@@ -17,7 +17,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage.mail.received import UnprocessedItem
 from peer.home.tick_report import TickReport
+from peer.knowledge.handlers import store_knowledge
 from peer.knowledge.insights.visibility import list_reply_readers
+from peer.knowledge.questions.linked import is_from_below
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.storage.index import KnowledgeIndex
 from peer.service.tick import effects
@@ -247,6 +249,8 @@ def _process_relay(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         for item in items:
             received = Received(item, pending.audience)
             handler = get_handlers(peer).get(item.head.kind)
+            if item.head.kind == Question.kind and is_from_below(peer, item.head.author):
+                handler = store_knowledge  # Its bridge searches once, for all members.
             view = HomeView(peer, received)
             item_effects = (
                 [] if handler is None else convert_answers_to_broadcasts(handler(received, view))

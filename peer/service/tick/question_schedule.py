@@ -1,6 +1,6 @@
 """Decide whether a tick has to follow up on questions, without loading any of them.
 
-A follow-up reads the thread of every recent question. It is repeated only when one of its inputs
+A follow-up reads the thread of each question to follow. It is repeated only when one of its inputs
 has changed or a deadline has passed, so an idle tick costs the same however many there are.
 """
 
@@ -35,6 +35,8 @@ def get_follow_up_ms(peer: LocalPeer) -> int:
 def summarize_inputs(peer: LocalPeer) -> str:
     """Return a hash of everything but the time on which the next steps depend."""
     db = peer.home.db
+    if not peer.home.state.has(state_keys.FOLLOWED_QUESTIONS):
+        return f"{statistics.get_last_item_row_id(db)}/{peer.home.nodes.get_newest_row_id()}"
     inputs = (
         statistics.get_last_item_row_id(db),
         statistics.summarize_knowledge(db),

@@ -7,30 +7,38 @@ answerer gives the questions that are assigned to it to its agent, and reports t
 Every step is derived from stored items. A step that is interrupted, or that a rate limit
 or the charter prevents, is therefore tried again by a later tick. `question_schedule` skips the
 ticks in which no step can have become possible.
+
+A peer *follows* the questions that it has asked or was assigned. It looks at any other only when
+that has changed, so the work of a bystander does not grow with the number of questions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import partial
 
 from peer.agents.turns.causes import accept_question, give_up_question
+from peer.agents.turns.linked import accept_linked_question
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.home import ingest
-from peer.home.agent_facts import is_agent_home
+from peer.home.agent_facts import exports_insights, is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
-from peer.home.storage import state_keys
+from peer.home.storage import state_keys, statistics
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.insights.visibility import is_external, list_reply_readers
 from peer.knowledge.questions import history, routing
 from peer.knowledge.questions.asking import (
     store_own_answer,
 )
+from peer.knowledge.questions.findings import has_left_cluster
 from peer.knowledge.questions.history import QuestionHistory
+from peer.knowledge.questions.linked import is_from_below
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.service.tick import question_schedule
 from peer.service.tick.effects import MAX_AUTO_DEPTH
+from peer.service.tick.linked_questions import LinkedFollowUp
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
@@ -38,7 +46,7 @@ from peer.trust.governance.secret_screening import screen_body
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
-from soma_protocol.messages import Answer, Body, Research
+from soma_protocol.messages import Answer, Body, Insight, Note, Research
 from soma_protocol.page import ALL
 
 MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
@@ -50,22 +58,30 @@ _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a st
 
 def follow_up_questions(peer: LocalPeer) -> list[str]:
     """Take the next step for each recent question, and return the problems to report."""
+    home = peer.home
     inputs = question_schedule.summarize_inputs(peer)
-    knowledge = peer.home[KnowledgeStore]
-    searched_row_id = peer.home.state.get(state_keys.QUESTION_SEARCH_CURSOR)
-    newest_row_id = knowledge.get_newest_row_id()
-    has_news = knowledge.count_insights(searched_row_id, newest_row_id) > 0
-    follow_up = _FollowUp(peer, has_news=has_news)
+    searched_row_id = home.state.get(state_keys.QUESTION_SEARCH_CURSOR)
+    cursors = {
+        state_keys.QUESTION_SEARCH_CURSOR: home.nodes.get_newest_row_id(),
+        state_keys.QUESTION_ITEM_CURSOR: statistics.get_last_item_row_id(home.db),
+    }
+    follow_up = _FollowUp(peer, searched_row_id)
     problems: list[str] = []
     for question in follow_up.questions:
         if not peer.should_continue():
             return problems
         outcome = call_safely(follow_up.advance, question)
         if isinstance(outcome, Exception):
+            follow_up.followed_ids.add(question.id)
             problems.append(f"cannot follow up on question {question.id[:8]}: {outcome!r}")
     wait_ms = 0 if problems else follow_up.compute_wait_ms()
-    with peer.home.transaction(durable=False):
-        peer.home.state.put(state_keys.QUESTION_SEARCH_CURSOR, newest_row_id)
+    followed_ids = follow_up.followed_ids
+    with home.transaction(durable=False):
+        for key, row_id in cursors.items():
+            home.state.put(key, row_id)
+        home.state.put(state_keys.FOLLOWED_QUESTIONS, " ".join(sorted(followed_ids)) or None)
+        for ended_id in {*home.state.list_suffixes(state_keys.QUESTION_FINDINGS)} - followed_ids:
+            home.state.delete(state_keys.QUESTION_FINDINGS[ended_id])
         question_schedule.record_follow_up(peer, inputs, wait_ms)
     return problems
 
@@ -73,17 +89,29 @@ def follow_up_questions(peer: LocalPeer) -> list[str]:
 class _FollowUp:
     """One pass over the questions in a home."""
 
-    def __init__(self, peer: LocalPeer, *, has_news: bool) -> None:
+    def __init__(self, peer: LocalPeer, searched_row_id: int) -> None:
+        home = peer.home
         self._peer = peer
-        self._has_news = has_news
+        newest_row_id = home.nodes.get_newest_row_id()
+        self._has_news = home[KnowledgeStore].count_insights(searched_row_id, newest_row_id) > 0
+        own_insights = home.nodes.list_by_author(peer.address, (Insight.kind,), 1)
+        self._has_own_news = any(node.row_id > searched_row_id for node in own_insights)
         self._has_agent = is_agent_home(peer.home)
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
         self._report_counts: dict[str, int] = {}
         self._is_blocked = False
-        # The only step for a direct question to this peer is to offer a new insight.
-        self.questions = history.list_recent_questions(peer, with_direct=has_news)
+        self._waits_ms: list[int] = []
+        self.followed_ids: set[str] = set()
+        self._due_ids = home.nodes.list_changed_questions(
+            searched_row_id, home.state.get(state_keys.QUESTION_ITEM_CURSOR)
+        )
+        self._due_ids.update((home.state.get(state_keys.FOLLOWED_QUESTIONS) or "").split())
+        self.questions = history.list_recent_questions(peer, self._due_ids)
+        if self._has_own_news:  # It may answer any question.
+            recent = history.list_recent_questions(peer)
+            self.questions += [entry for entry in recent if entry.id not in self._due_ids]
         # Many questions have no reply or retraction, and their threads need not be loaded.
-        ids = [question.id for question in self.questions]
+        ids = [question.id for question in self.questions if question.id in self._due_ids]
         self._touched_ids = peer.home.messages.find_with_replies(ids)
         self._touched_ids.update(peer.home.nodes.get_incoming_links(ids, ("retracts",)))
 
@@ -96,25 +124,41 @@ class _FollowUp:
             for assignment in question.assignments
             if (left_ms := history.compute_time_left(self._peer, assignment)) > 0
         ]
-        return min([_RETRY_MS if self._is_blocked else DAY_MS, *waits_ms])
+        return min([_RETRY_MS if self._is_blocked else DAY_MS, *waits_ms, *self._waits_ms])
 
     def advance(self, question: QuestionHistory) -> None:
         """Take the next step for one question."""
         peer = self._peer
         if question.asker == peer.address:
-            if question.body.asker is None:
+            is_referral = question.node.item.head.auto and is_external(peer, question.node.audience)
+            if question.body.asker is None and not is_referral:
+                self.followed_ids.add(question.id)
                 self._advance_own_question(question)
                 self._dismiss_useless_quotations(question)
             return
+        if self._has_own_news:
+            self._offer_new_insight(question)
+        if question.id not in self._due_ids:
+            return
+        if is_external(peer, question.asker):
+            if self._has_agent and question.node.is_direct and self._may_answer(question):
+                self._advance_linked_research(question)
+            return
         if question.node.is_public and question.id in self._touched_ids:
             self._dismiss_settled_question(question)
-        if (self._has_agent or self._has_news) and self._may_answer(question):
-            if self._has_agent:
+        if self._has_agent and peer.address in (each.researcher for each in question.assignments):
+            self.followed_ids.add(question.id)
+            if self._may_answer(question):
                 self._report_answer(question)
-            if self._has_news:
-                self._offer_new_insight(question)
-            if self._has_agent:
                 self._advance_research(question)
+
+    def _advance_linked_research(self, question: QuestionHistory) -> None:
+        """Give another cluster's direct question to the agent, or say that it gets no answer."""
+        peer = self._peer
+        if question.has_own_reply or accept_linked_question(peer, question.id):
+            return
+        if question.node.item.head.auto and exports_insights(peer.home):
+            self._send(question, question.asker, Note(text=f"{peer.name} gives no answer."))
 
     def _advance_own_question(self, question: QuestionHistory) -> None:
         peer = self._peer
@@ -131,27 +175,18 @@ class _FollowUp:
             insight = self._find_new_insight(question, ())
             if insight is not None and insight.item.id not in question.list_cited_ids():
                 self._store_own_answer(question, quote_insight(insight))
-        if question.node.is_public and not self._is_awaiting_research(question):
+        if has_left_cluster(peer, question.node):
+            linked = LinkedFollowUp(peer, question, partial(self._send, question))
+            if linked.is_needed():
+                linked.advance(has_news=self._has_news)
+                self._waits_ms += filter(None, [linked.wait_ms])
+                return
+        if question.node.is_public and not history.is_awaiting_research(peer, question):
             researcher = routing.select_researcher(peer, question.body, question)
             if researcher is not None:
                 self._send(question, ALL, Research(step="assign", peer=researcher))
             elif is_agent_home(peer.home):
                 give_up_question(peer, question.id)
-
-    def _is_awaiting_research(self, question: QuestionHistory) -> bool:
-        """Return whether an answer may still come from the latest researcher."""
-        peer = self._peer
-        if pending := question.pending_assignment:
-            return not history.is_silent(peer, pending)
-        if not question.assignments or question.assignments[-1].outcome != "answered":
-            return False
-        # The report can overtake the answer.
-        latest = question.assignments[-1]
-        has_arrived = any(
-            answer.head.author == latest.researcher and not question.is_quotation(answer)
-            for answer in question.answers
-        )
-        return not has_arrived and not history.is_silent(peer, latest)
 
     def _find_new_insight(
         self, question: QuestionHistory, readers: Collection[str]
@@ -214,6 +249,10 @@ class _FollowUp:
         squads = set(list_squads_of(peer, question.asker))
         if not is_remote and (not squads or squads.intersection(list_own_squads(peer))):
             return
+        if question.node.is_public and is_from_below(peer, question.asker):
+            return
+        if not self._may_answer(question) or (is_remote and question.node.item.head.auto):
+            return
         if not self._remaining_lookups or question.is_declared_closed or question.answers:
             return
         self._remaining_lookups -= 1
@@ -228,8 +267,6 @@ class _FollowUp:
         peer = self._peer
         assignment = question.pending_assignment
         if assignment is None or assignment.researcher != peer.address or question.written_answers:
-            return
-        if is_external(peer, question.asker):
             return
         if not accept_question(peer, question.id):
             self._report(question, "busy")

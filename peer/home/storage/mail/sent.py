@@ -158,13 +158,13 @@ class SentStore(Store):
     def count_automatic(self, audience: str, since_ms: int) -> int:
         """Count the automatic messages sent to an audience after a time, for rate limiting.
 
-        Relays and the kinds of extensions are excluded, because they have their own limits.
+        Relays, search reports and the kinds of extensions have their own limits, and do not count.
         """
         # Without INDEXED BY, SQLite recompiles this for every value of `since_ms`.
         return self._db.read_int(
             "SELECT count(*) FROM item INDEXED BY item_auto"
             " WHERE audience = ? AND stored_at > ? AND is_local = 1"
-            f" AND auto = 1 AND kind IN ({MAIL_KINDS_SQL})",
+            f" AND auto = 1 AND kind IN ({MAIL_KINDS_SQL}) AND (kind <> 'research' OR depth > 0)",
             audience,
             since_ms,
         )

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterable, Iterator
 from typing import Annotated
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TASK_VARIABLE, get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.validation import validate_topics
@@ -15,6 +16,7 @@ from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
 from peer.interfaces.views.knowledge import search_knowledge
 from peer.knowledge.insights.recall import Query, RecallResult
+from peer.knowledge.questions.findings import is_searched_above
 from peer.trust.governance.muting import list_muted
 
 
@@ -67,7 +69,10 @@ def recall(
     results = search_knowledge(peer, request, all_squads=not is_agent)
     muted = "" if results.hits or results.omitted else ", ".join(list_muted(peer.home))
     warning = f"hidden because muted: {muted}; unmute with `peer knowledge mute WHAT --remove`"
-    return Result(results, _format_results(results), [warning] if muted else [])
+    notes = [warning] if muted else []
+    if request.text and is_searched_above(peer) and (is_agent_home(peer.home) or not is_agent):
+        notes.append("distant clusters were not searched; use `peer knowledge ask TEXT`")
+    return Result(results, _format_results(results), notes)
 
 
 def _format_results(results: RecallResult) -> Iterator[str]:
