@@ -36,6 +36,7 @@ from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from peer.trust.governance.squads import list_own_squads
 from peer.trust.policy import Action, allows, build_classifier
+from soma_protocol import DAY_MS
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
@@ -482,17 +483,31 @@ def _select_usable(
 def drop_disputed_texts(
     peer: LocalPeer, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
 ) -> list[KnowledgeNode]:
-    """Remove the unrated copies of the candidates that the local peer disputes."""
+    """Remove the unrated copies of the candidates that the local peer disputes.
+
+    A price can return. If a dispute may only mean that the fact had changed, it therefore spares
+    the same author's later statement.
+    """
     opinions = peer.home[KnowledgeStore].list_opinions_on([node.id for node in candidates])
     own = {opinion.target: opinion for opinion in opinions if opinion.witness == peer.address}
-    disputed = [node for node in candidates if node.id in own and not own[node.id].is_positive]
-    texts = {normalise_text(node.text) for node in disputed}
-    user_texts = {normalise_text(node.text) for node in disputed if not own[node.id].is_feedback}
+    disputed: dict[str, list[KnowledgeNode]] = {}
+    for node in candidates:
+        if node.id in own and not own[node.id].is_positive:
+            disputed.setdefault(normalise_text(node.text), []).append(node)
+
+    def hides(original: KnowledgeNode, copy: KnowledgeNode) -> bool:
+        dispute = own[original.id]
+        is_late = dispute.is_feedback and dispute.at // DAY_MS > original.at // DAY_MS
+        is_restated = copy.author == original.author and copy.at > original.at
+        if is_restated and (dispute.is_outdated or is_late):
+            return False
+        return not (dispute.is_feedback and is_declared_rule(copy))
+
     return [
         node
         for node in nodes
         if (node.id in own and own[node.id].is_positive)
-        or normalise_text(node.text) not in (user_texts if is_declared_rule(node) else texts)
+        or not any(hides(entry, node) for entry in disputed.get(normalise_text(node.text), ()))
     ]
 
 

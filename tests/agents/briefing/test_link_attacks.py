@@ -10,6 +10,7 @@ from peer import Turn
 from peer.bus.mail.erase import erase_item
 from peer.bus.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
+from peer.knowledge.storage import index
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Announcement, Dispute, Insight
 from tests.support import homes
@@ -62,6 +63,43 @@ def test_flood_of_linked_insights_hides_nothing_of_the_team_from_a_search() -> N
     for name in authors:
         team.publish(name, *(f"Kalomi valve {name}x{number}" for number in range(5)))
     assert fact_id in [hit["id"] for hit in team.search()]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("scanned", [20, index.MAX_SCANNED_MATCHES])
+def test_stuffed_insights_displace_neither_the_team_nor_a_proven_author(
+    monkeypatch: pytest.MonkeyPatch, scanned: int
+) -> None:
+    """RECALL-102. They exceed the limits on candidates and bytes, and match far better."""
+    monkeypatch.setattr(index, "MAX_SCANNED_MATCHES", scanned)
+    question = "Why does the old Kalomi valve stick on cold winter mornings near the north gate?"
+    team = LinkedTeam("pia", *FAKES)
+    fact_id = team.publish("pia", FACT)
+    team.brief(verdict="helped")
+    [own_id] = team.lab.send("core", "all", Insight(text="Oil the Kalomi valve.")).ids
+    team.brief()
+    for name in FAKES:
+        team.publish(name, *(f"{question} {name} {n} ".ljust(630, "!") for n in range(15)))
+
+    def read(turn: Turn) -> None:
+        hits = [hit for hit in turn.search(question) if hit["kind"] == "insight"]
+        for rows in (turn.briefing.insights, hits):
+            assert {fact_id, own_id} <= {row["id"] for row in rows[:3]}
+
+    team.take_turn("ada", question, read)
+
+
+@pytest.mark.costly
+def test_flood_of_a_discredited_author_uses_up_no_limit() -> None:
+    """RECALL-100."""
+    team = LinkedTeam("pia", "quin")
+    publish_lies(team, ["quin"] * 3)
+    team.brief(verdict="wrong")
+    fact_id = team.publish("pia", "The Kalomi needs oil.")
+    team.brief()
+    team.publish("quin", *(f"{QUESTION} {number}" for number in range(50)))
+    for rows in (team.brief("ada", QUESTION), team.search()):
+        assert [row["id"] for row in rows] == [fact_id]
 
 
 @pytest.mark.costly

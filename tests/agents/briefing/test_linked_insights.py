@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from peer import Peer
+from peer import Peer, Turn
+from peer.knowledge.insights.search import rank_insights
 from peer.membership.stewards.admission import sign_next_roster, unlink_cluster
 from peer.membership.stewards.signing import get_roster_and_draft
 from peer.trust.governance.muting import set_muted
@@ -150,3 +151,44 @@ def test_invented_and_muted_authors_are_not_shown() -> None:
     publish_forgery(team.lab.peers["to-plant"], "pia@plant", Insight(text=FACT))
     team.sync()
     assert FACT not in [row["text"] for row in team.brief("ada", QUESTION)]
+
+
+@pytest.mark.costly
+def test_fact_that_changes_back_is_shown_again() -> None:
+    """REP-100."""
+    team = LinkedTeam("pia")
+    team.publish("pia", FACT)
+    team.brief("ada", QUESTION, "helped")
+    team.lab.clock.advance(DAY_MS)
+    team.brief("ada", QUESTION, "wrong")
+    fact_id = team.publish("pia", FACT)
+    team.brief()
+    assert [(row["id"], row["score"]) for row in team.brief("ada", QUESTION)] == [(fact_id, 0.66)]
+
+
+@pytest.mark.costly
+def test_each_of_a_new_authors_similar_facts_is_found_by_a_loose_question() -> None:
+    """RECALL-100."""
+    team = LinkedTeam("pia")
+    facts = [f"Since its repair, valve V{n} has had a pressure limit of 9 bar." for n in range(40)]
+    team.publish("pia", *facts)
+    questions = [f"Could a customer safely raise the pressure in V{n}?" for n in range(40)]
+
+    def read(turn: Turn) -> None:
+        assert turn.briefing.insights[0]["text"] == facts[7]
+        for question, fact in zip(questions, facts, strict=True):
+            hits = [hit for hit in turn.search(question) if hit["kind"] == "insight"]
+            assert hits[0]["text"] == fact
+
+    team.take_turn("ada", questions[7], read)
+
+
+@pytest.mark.costly
+def test_proven_linked_author_does_not_hide_an_unrated_teammate() -> None:
+    """RECALL-101."""
+    team = LinkedTeam("pia")
+    linked_id = team.publish("pia", *list_lies(1))
+    team.brief(verdict="helped")
+    ids = [linked_id]
+    team.take_turn("ben", "Hello", lambda turn: ids.append(turn.share(FACT)))
+    assert [hit.node.id for hit in rank_insights(team.lab.peers["ada"], QUESTION)] == ids

@@ -42,8 +42,8 @@ def recall(
 ) -> Result[RecallResult]:
     """Search the stored knowledge, or list the newest.
 
-    Not every word of QUERY has to match, and the best hit comes first. Each hit shows its author,
-    date and certainty; outdated hits come last. Certainty runs from 0 to 1. It combines the
+    Not every word of QUERY has to match. Hits are ranked by their words and their authors'
+    reputation, and outdated ones come last. A hit's certainty runs from 0 to 1. It combines the
     author's confidence, endorsements and disputes, each weighted by the peer's local reputation.
 
     You also find the summaries of this machine's agents. An agent also finds its own mail, actions

@@ -38,7 +38,7 @@ def reputation(
 ) -> Result[list[ReputationSummary] | ReputationSummary]:
     """Show other peers' reputation, or the evidence about NAME.
 
-    A reputation runs from 0 to 1.
+    A reputation is (good + 1) / (good + bad + 2), and ranks insights. Each insight counts once.
 
     The evidence is your endorsements and disputes, your agents' feedback on insights, the accepted
     and rejected results of your tasks, proofs of cheating, and the opinions of trusted peers. Each
