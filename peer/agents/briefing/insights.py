@@ -16,7 +16,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.insights import relevance
-from peer.knowledge.insights.ranking import normalise_text
+from peer.knowledge.insights.ranking import merge_equal_texts, normalise_text, rank_hits
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input
 from peer.knowledge.insights.visibility import is_external
@@ -108,10 +108,11 @@ class _InsightFinder:
         return self._list_new(node_filter, is_linked=False)
 
     def _list_new_linked(self) -> list[KnowledgeNode]:
-        """Return the new linked insights, those of the best authors first."""
+        """Return the new linked insights, ranked as if they were equally relevant."""
         node_filter = relevance.build_current_filter(self._peer, self._search.scope)
         nodes = self._list_new(node_filter, is_linked=True)
-        return sorted(nodes, key=lambda node: -self.beliefs.get_reputation(node.author).expectation)
+        hits = rank_hits(self.beliefs, nodes, {node.row_id: 1.0 for node in nodes}, {})
+        return [hit.node for hit in merge_equal_texts(hits)]
 
     def _list_new(self, node_filter: NodeFilter, *, is_linked: bool) -> list[KnowledgeNode]:
         """Return other peers' insights since the last successful turn, newest first."""

@@ -15,11 +15,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from copy import deepcopy
 
 from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit
 from peer.knowledge.insights.candidates import WordMatches
-from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, NodeFilter
+from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, KnowledgeIndex, NodeFilter
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
 from soma_protocol.relay import cluster_of
@@ -27,6 +28,7 @@ from soma_protocol.relay import cluster_of
 HYBRID_TEXT_WEIGHT = 0.5
 QUESTION_WEIGHT = 0.6  # A question repeats a query's words, but states nothing.
 MIN_SHARE_OF_BEST = 0.6  # A match with less of another's rank does not compete with it.
+_MIN_HYBRID_SHARE = 0.9  # The same with semantic search, where rivals must be as close in meaning.
 MAX_SCORE_GAP = 0.1  # An author that is further behind a rival is outranked.
 PROTECTED_PLACES = 3  # The reserved matches are among this many first hits of a search.
 _SHORT_MATCH_WORDS = 3  # Next to a match with more words, one word is a chance overlap.
@@ -71,12 +73,17 @@ class Ranking:
         self, authors: Collection[str], best: Sequence[KnowledgeNode]
     ) -> Sequence[KnowledgeNode]:
         """Return some authors' best match, if any, as if no other author had published."""
-        is_first = bool(best) and best[0].author in authors
-        if is_first and (
-            self._matches.is_complete or not self._beliefs.home.nodes.has_forwarded_items()
-        ):
-            return best[:1]
-        matches = WordMatches(self._beliefs, self._words, self._filter, authors)
+        home = self._beliefs.home
+        current = deepcopy(self._filter)
+        current.exclude_withdrawn()
+        if self._matches.is_complete or not home.nodes.has_forwarded_items():
+            # This only saves time, if the best match is theirs anyway.
+            own = [
+                node for node in best[:1] if node.author in authors and node.kind == Insight.kind
+            ]
+            if own and home[KnowledgeIndex].filter_row_ids([own[0].row_id], current):
+                return own
+        matches = WordMatches(self._beliefs, self._words, current, authors)
         is_short = not best or len(self._matches.list_words(best[0].row_id)) <= _SHORT_MATCH_WORDS
         nodes = matches.select_best(1)
         return [node for node in nodes if is_short or len(matches.list_words(node.row_id)) > 1]
@@ -90,12 +97,16 @@ class Ranking:
         words = {node.row_id: self._matches.list_words(node.row_id) for node in nodes}
         relevance = compute_relevance(self.text_scores, words, cosines, self._words)
         hits = merge_equal_texts(rank_hits(beliefs, nodes, relevance, words))
-        hits = _order_rivals(hits, beliefs.address)
+        min_share = _MIN_HYBRID_SHARE if cosines else MIN_SHARE_OF_BEST
+        hits = _order_rivals(hits, beliefs.address, min_share)
         for reserved, authors in self._reserved:
             for place, hit in enumerate(hits):
-                is_rival = _is_statement(hit) and [*hit.words] == words[reserved.row_id]
-                if is_rival and any(node.author in authors for node in hit.nodes):
-                    hits[place] = replace(hit, is_reserved=not hit.outranked_by)
+                # These authors can have a newer rival, or an insight that is closer in meaning.
+                is_rival = self._matches.is_complete and [*hit.words] == words[reserved.row_id]
+                is_theirs = _is_statement(hit) and hit.node.author in authors
+                if reserved in hit.nodes or (is_theirs and (is_rival or cosines)):
+                    is_reserved = _is_statement(hit) and not hit.outranked_by
+                    hits[place] = replace(hit, is_reserved=is_reserved)
                     break
         return hits
 
@@ -196,26 +207,26 @@ def _is_statement(hit: SearchHit) -> bool:
 
 
 def _group_rivals(
-    hits: Sequence[SearchHit], get_key: Callable[[SearchHit], object]
+    hits: Sequence[SearchHit], get_key: Callable[[SearchHit], object], min_share: float
 ) -> list[list[int]]:
     """Return the positions of the current insights that have equal keys and comparable ranks."""
     groups: dict[object, list[int]] = defaultdict(list)
     for place, hit in enumerate(hits):
         if hit.words and _is_statement(hit):
             places = groups[get_key(hit)]
-            if not places or hit.relevance >= MIN_SHARE_OF_BEST * hits[places[0]].relevance:
+            if not places or hit.relevance >= min_share * hits[places[0]].relevance:
                 places.append(place)
     return [places for places in groups.values() if len(places) > 1]
 
 
-def _order_rivals(hits: Sequence[SearchHit], reader: str) -> list[SearchHit]:
+def _order_rivals(hits: Sequence[SearchHit], reader: str, min_share: float) -> list[SearchHit]:
     """Let rivals exchange places, so that outranked ones and an author's older ones follow."""
     ordered = list(hits)
-    for places in _group_rivals(ordered, lambda hit: (hit.words, hit.node.author)):
+    for places in _group_rivals(ordered, lambda hit: (hit.words, hit.node.author), min_share):
         rivals = sorted((ordered[place] for place in places), key=_get_age_key)
         for place, hit in zip(places, rivals, strict=True):
             ordered[place] = hit
-    for places in _group_rivals(ordered, lambda hit: hit.words):
+    for places in _group_rivals(ordered, lambda hit: hit.words, min_share):
         rivals = [ordered[place] for place in places]
         leader = max(rivals, key=lambda hit: hit.reputation.expectation)
         rivals = [

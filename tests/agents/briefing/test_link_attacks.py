@@ -82,6 +82,7 @@ def test_stuffed_insights_displace_neither_the_team_nor_a_proven_author(
         team.publish(name, *(f"{question} {name} {n} ".ljust(630, "!") for n in range(15)))
 
     def read(turn: Turn) -> None:
+        turn.ask("all", question)
         hits = [hit for hit in turn.search(question) if hit["kind"] == "insight"]
         for rows in (turn.briefing.insights, hits):
             assert {fact_id, own_id} <= {row["id"] for row in rows[:3]}
