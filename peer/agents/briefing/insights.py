@@ -46,7 +46,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     nodes, further_count = finder.list_candidates(subjects) if is_enabled else ([], 0)
     rows = []
     free_bytes = MAX_INSIGHT_BYTES
-    for node in nodes:
+    for node in sorted(nodes, key=lambda node: node.id not in finder.best_team_ids):
         text = one_line(node.text, _MAX_TEXT_CHARS)
         if len(text.encode()) <= free_bytes:
             free_bytes -= len(text.encode()) + _ORIGIN_BYTES
@@ -63,6 +63,8 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
                     score=score,
                 )
             )
+    places = {node.id: place for place, node in enumerate(nodes)}
+    rows.sort(key=lambda row: places[row.id])
     with peer.home.transaction(durable=False):
         record_linked_input(peer, nodes)
         if is_enabled:
@@ -77,6 +79,7 @@ class _InsightFinder:
         self._peer = peer
         self._search = InsightSearch(peer)
         self.beliefs = self._search.beliefs
+        self.best_team_ids = set[str]()  # They get their bytes before any linked insight.
 
     def list_candidates(self, subjects: Sequence[str]) -> tuple[list[KnowledgeNode], int]:
         """Return the insights for a briefing, and the number of further new linked ones."""
@@ -84,8 +87,13 @@ class _InsightFinder:
         peer.home[KnowledgeIndex].update(peer.progress)
         rankings = [*map(self._search.rank, [*filter(None, subjects)][:MAX_SUBJECTS])]
         hits = [*filter(None, chain(*zip_longest(*map(select_matches, rankings))))]
-        hits.sort(key=lambda hit: not hit.is_reserved)
+        hits.sort(key=lambda hit: -hit.reputation.expectation if hit.is_reserved else 0)
         nodes = [self._apply_correction(hit.node) for hit in hits]
+        self.best_team_ids = {
+            node.id
+            for node, hit in zip(nodes, hits, strict=True)
+            if hit.is_reserved and not is_external(peer, node.author)
+        }
         # Being new brings back neither an outranked match nor a copy.
         outranked = [hit.node for hit in chain(*rankings) if hit.outranked_by]
         texts = {normalise_text(node.text) for node in (*nodes, *outranked)}

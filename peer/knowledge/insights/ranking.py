@@ -31,6 +31,9 @@ MIN_SHARE_OF_BEST = 0.6  # A match with less of another's rank does not compete 
 _MIN_HYBRID_SHARE = 0.9  # The same with semantic search, where rivals must be as close in meaning.
 MAX_SCORE_GAP = 0.1  # An author that is further behind a rival is outranked.
 PROTECTED_PLACES = 3  # The reserved matches are among this many first hits of a search.
+# The surplus of good evidence that proves an author. Among many liars one soon gets a good rating
+# by mistake, so it must not displace the authors with more than that.
+_PROVEN_LEADS = (0, 1)
 _SHORT_MATCH_WORDS = 3  # Next to a match with more words, one word is a chance overlap.
 
 MatchedWords = Mapping[int, Sequence[str]]  # The query words that each item contains, by row id.
@@ -61,13 +64,21 @@ class Ranking:
         best = self._matches.select_best(limit)
         self._reserved: list[tuple[KnowledgeNode, Collection[str]]] = []
         if beliefs.evidence.classifier.roster and (best or not self._matches.is_complete):
-            team = {beliefs.address, *beliefs.evidence.list_credible_others()}
-            proven = team.union(beliefs.evidence.list_proven())
-            for authors in [team] if proven == team else [team, proven]:
-                self._reserved += [(node, authors) for node in self._find_best_of(authors, best)]
+            self._reserve_matches(best)
         self._nodes = {node.row_id: node for node in best}
         self._nodes |= {node.row_id: node for node, _ in self._reserved}
         self.text_scores = self._matches.measure(self._nodes)
+
+    def _reserve_matches(self, best: Sequence[KnowledgeNode]) -> None:
+        """Find the best match of ever smaller circles of authors, of which the last is the team."""
+        evidence = self._beliefs.evidence
+        team = {self._beliefs.address, *evidence.list_credible_others()}
+        circles = [team.union(evidence.list_proven(lead)) for lead in _PROVEN_LEADS]
+        for authors in dict.fromkeys(map(frozenset, (*circles, team))):
+            if self._reserved and self._reserved[-1][0].author in authors:
+                self._reserved[-1] = self._reserved[-1][0], authors
+            elif nodes := self._find_best_of(authors, best):
+                self._reserved.append((nodes[0], authors))
 
     def _find_best_of(
         self, authors: Collection[str], best: Sequence[KnowledgeNode]
@@ -255,9 +266,11 @@ def _outranks(leader: SearchHit, hit: SearchHit, reader: str) -> bool:
 
 
 def protect_reserved(hits: Sequence[SearchHit]) -> list[SearchHit]:
-    """Move the reserved hits up just far enough to be among the first `PROTECTED_PLACES`."""
-    first = sorted(hits, key=lambda hit: not hit.is_reserved)[:PROTECTED_PLACES]
-    first_ids = {hit.node.id for hit in first}
+    """Move the reserved hits up into the first `PROTECTED_PLACES`, or as far as the best allows."""
+    first_ids = {hit.node.id for place, hit in enumerate(hits) if hit.is_reserved or not place}
+    for hit in hits:
+        if len(first_ids) < PROTECTED_PLACES:
+            first_ids.add(hit.node.id)
     return sorted(hits, key=lambda hit: hit.node.id not in first_ids)
 
 

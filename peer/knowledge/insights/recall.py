@@ -76,7 +76,7 @@ class RecallHit(models.KnowledgeItem):
         outranked_by: The id of an insight with the same `words` whose author's score is over 0.1
             higher. A briefing shows that one instead.
         is_reserved: Whether it is the best match of the team or of a proven author, and therefore
-            among the first three shared hits.
+            among the first few shared hits.
     """
 
     score: float

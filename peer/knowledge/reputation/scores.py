@@ -106,11 +106,11 @@ class ReputationScorer:
         """Return the full addresses of the discredited peers, in alphabetical order."""
         return sorted(self._get_ledger().discredited)
 
-    def list_proven(self) -> list[str]:
-        """Return the full addresses of the rated peers with more good evidence than bad."""
+    def list_proven(self, lead: float) -> list[str]:
+        """Return the rated peers whose good evidence outweighs the bad by more than `lead`."""
         ledger = self._get_ledger()
         scores = {author: ledger.overall_scores.get(author) for author in ledger.ratings}
-        return [author for author, score in scores.items() if score.good > score.bad]
+        return [author for author, score in scores.items() if score.good - score.bad > lead]
 
     def is_credible(self, address: str) -> bool:
         """Return whether a peer is trusted and not discredited."""

@@ -91,6 +91,18 @@ def test_stuffed_insights_displace_neither_the_team_nor_a_proven_author(
 
 
 @pytest.mark.costly
+def test_stuffer_with_one_good_rating_does_not_displace_an_author_with_more() -> None:
+    """RECALL-102."""
+    question = f"{QUESTION} Is the north gate frozen on winter mornings?"
+    team = LinkedTeam("pia", "quin")
+    fact_id = team.publish("pia", FACT, "The kiln is blue.")
+    team.publish("quin", "The crane is tall.")
+    team.brief(verdict="helped")
+    team.publish("quin", *(f"{question} {number}" for number in range(3)))
+    assert team.brief("ada", question)[0]["id"] == fact_id
+
+
+@pytest.mark.costly
 def test_flood_of_a_discredited_author_uses_up_no_limit() -> None:
     """RECALL-100."""
     team = LinkedTeam("pia", "quin")
