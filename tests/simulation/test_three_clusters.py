@@ -35,6 +35,11 @@ def test_three_cluster_simulation_violates_no_invariant(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_matches_come_down_a_hierarchy_despite_killed_restored_and_lost_bridges() -> None:
+    assert run_simulation(Plan(load_scenario("hierarchy"), 1)).violations == ()
+
+
+@pytest.mark.slow
 def test_multi_cluster_simulation_is_deterministic() -> None:
     plan = Plan(SCENARIO, 3, peers=2, ticks=6, quiet=2)
     assert run_simulation(plan) == run_simulation(plan)

@@ -8,12 +8,13 @@ again, however many are open.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from math import log
 from typing import NamedTuple
 
 from peer.home.storage.nodes import KnowledgeNode, extract_index_text
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.insights.beliefs import SearchHit
+from peer.knowledge.insights.candidates import compute_rarity, compute_saturation
+from peer.knowledge.insights.ranking import MIN_SHARE_OF_BEST
 from peer.knowledge.insights.relevance import shorten_query
 from peer.knowledge.insights.search import rank_insights
 from peer.knowledge.questions.history import find_closed_ids
@@ -28,11 +29,8 @@ from peer.knowledge.storage.index import KnowledgeIndex
 from peer.knowledge.storage.tokenizer import stem_words
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Insight, Item, Research
+from soma_protocol.reputation import RANK_OFFSET
 from soma_protocol.words import split_query
-
-# A new insight needs this share of the weight of the weakest match's words. It is below 1, because
-# the ranking also favours short texts and good authors.
-_REQUIRED_SHARE = 0.6
 
 
 class Matches(NamedTuple):
@@ -62,19 +60,24 @@ def find_matches(
 
 def _weigh_words(link: Link, question: KnowledgeNode, matches: list[SearchHit]) -> dict[str, float]:
     """Weigh a question's stems by their inverse document frequency, relative to its matches."""
-    home = link.remote.home
-    index = home[KnowledgeIndex]
+    index = link.remote.home[KnowledgeIndex]
     index.update()
     stems = stem_words(split_query(shorten_query(question.text)))
-    size = home.nodes.get_newest_row_id()
-    rarities = {word: log(1 + size / max(index.count_matches(word), 1)) for word in stems}
+    counts = {word: index.count_matches(word) for word in stems}
+    size = max([index.count_insights(), *counts.values()])
+    rarities = {word: compute_rarity(count, size) for word, count in counts.items()}
     weights = dict.fromkeys(stems.values(), 0.0)
     for word, stem in stems.items():
         weights[stem] += rarities[word]
-    totals = [sum(rarities.get(word, 0) for word in hit.words) for hit in matches]
-    required = _REQUIRED_SHARE * min(totals, default=0)
+    ranks = [
+        sum(rarities.get(word, 0) for word in hit.words)
+        * compute_saturation(len(extract_index_text(hit.node.data).split()))
+        * hit.reputation.rank_factor
+        for hit in matches
+    ]
     if len(matches) < limits.question_matches_max:
-        required *= _REQUIRED_SHARE  # A weaker insight can take a free place.
+        ranks.append(MIN_SHARE_OF_BEST * max(ranks, default=0))  # This takes a free place.
+    required = min(ranks) / (RANK_OFFSET + 1)  # For a short text by a perfect author.
     relative = {stem: weight / (required or weight) for stem, weight in weights.items()}
     return relative | {hit.node.id: 1.0 for hit in matches}
 

@@ -6,7 +6,7 @@ recipient's receipt arrives, and the recipient discards duplicates by their posi
 
 Forwarded relays and the scan position are committed in one transaction. Forwarding is rate limited
 per day: to `limits.author_daily_max` for each author, and to `limits.cluster_daily_max` for each
-previous hop.
+previous hop, or to the link's daily budget if that is larger.
 """
 
 from __future__ import annotations
@@ -205,7 +205,7 @@ def _consume_rate_limit(link: Link, author: str, sender: str) -> bool:
     if is_new_day:
         days = str(min(today - int(last_day), 7))
     daily_limits = {
-        sender: limits.cluster_daily_max * int(days),
+        sender: max(limits.cluster_daily_max, link.budget // 7) * int(days),
         author: limits.author_daily_max * int(days),
     }
     counts = {}

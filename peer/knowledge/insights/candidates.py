@@ -113,20 +113,30 @@ class WordMatches:
     def _load(self, row_ids: Sequence[int]) -> list[_Candidate]:
         candidates = []
         for row_id, author, length in self._index.describe_matches(row_ids, self._filter):
-            excess = max(length / _SENTENCE_WORDS - 1, 0)
-            saturation = (_BM25_K1 + 1) / (1 + _BM25_K1 * (1 + _BM25_B * excess))
+            saturation = compute_saturation(length)
             score = self._text_scores[row_id] = self._weights.get(row_id, 0.0) * saturation
             value = score * self._beliefs.get_reputation(author).rank_factor
             candidates.append(_Candidate(value, row_id, author))
         return candidates
 
 
+def compute_saturation(word_count: int) -> float:
+    """Return the factor, up to 1, by which an item's length lowers its BM25 score."""
+    excess = max(word_count / _SENTENCE_WORDS - 1, 0)
+    return (_BM25_K1 + 1) / (1 + _BM25_K1 * (1 + _BM25_B * excess))
+
+
+def compute_rarity(match_count: int, item_count: int) -> float:
+    """Return the inverse document frequency of a word that some of the items contain."""
+    return log((item_count + _PRIOR_ITEMS + 1) / (match_count + 0.5))
+
+
 def _weigh_matches(postings: Mapping[str, Collection[int]], item_count: int) -> dict[int, float]:
     """Return the summed inverse document frequencies of each item's words, by row id."""
-    total = max([item_count, *map(len, postings.values())]) + _PRIOR_ITEMS
+    total = max([item_count, *map(len, postings.values())])
     weights: dict[int, float] = defaultdict(float)
     for row_ids in postings.values():
-        rarity = log((total + 1) / (len(row_ids) + 0.5))
+        rarity = compute_rarity(len(row_ids), total)
         for row_id in row_ids:
             weights[row_id] += rarity
     return weights

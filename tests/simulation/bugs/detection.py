@@ -127,6 +127,13 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
             {"round": 2, "fault": "restored", "peer": "eu-1@lab"},
         ),
     },
+    "hierarchy": {
+        "links": (("lab.eu", "eu"), ("eu", "plant.eu")),
+        "peers": (2, 2),
+        "quiet": 12,
+        "faults": {},
+        "traffic": {"insight": 40, "question": 40},
+    },
     "linked-questions": {
         "links": (("lab", "eu"),),
         "peers": (2, 2),

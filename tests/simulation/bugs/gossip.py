@@ -42,6 +42,18 @@ BUGS = (
         scenario="linked-questions",
     ),
     Bug(
+        "insight-flooded-down",
+        "Sends every insight down a hierarchy, although no question has asked for it.",
+        (
+            Edit(
+                "peer.knowledge.gossip.link:Link.is_from_ancestor",
+                "cluster_of(node.author)",
+                "self.source",
+            ),
+        ),
+        scenario="hierarchy",
+    ),
+    Bug(
         "remote-message-not-retried",
         "Gives a message for another cluster to one bridge and never retries.",
         (

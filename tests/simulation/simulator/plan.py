@@ -87,7 +87,10 @@ class Scenario:
         A bridge is named after the cluster that it leads to: `eu-1@lab` is `lab-1@eu`.
         """
         return {
-            f"{remote_cluster}-{number}": (remote_cluster, f"{cluster}-{number}")
+            f"{remote_cluster}-{number}".replace(".", "-"): (
+                remote_cluster,
+                f"{cluster}-{number}".replace(".", "-"),
+            )
             for link in self.links
             if cluster in link
             for remote_cluster in link

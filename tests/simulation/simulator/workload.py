@@ -15,6 +15,7 @@ from functools import partial
 from peer.home.encryption.keyring import get_hold_reason
 from peer.home.storage import state_keys
 from soma_protocol import DAY_MS
+from soma_protocol.governance.documents import is_below
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
 from soma_protocol.records import replace
 from tests.simulation.simulator.extensions import TimedAction, list_workloads
@@ -82,6 +83,14 @@ def _add_subject(world: World, instance: Instance, to: list[str], body: Body) ->
         return replace(body, text=f"{body.text} is about {subject}")
     names = [name for name in sorted(world.latest_subjects) if ALL in to or name in to]
     subject = world.latest_subjects[rng.choice(names)] if names else subject
+    siblings = [
+        sibling
+        for region, upper in world.linked.items()
+        if is_below(world.cluster, region)
+        for sibling in upper.linked.values()
+    ]
+    if distant := sorted(text for each in siblings for text in each.latest_subjects.values()):
+        subject = rng.choice(distant)
     return replace(body, text=f"what is {subject}")
 
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from peer.home.storage import Home
+from peer.home.storage.nodes import MAX_NODES
 from soma_protocol import canonical, limits
+from soma_protocol.governance.documents import is_below, is_in_scope
+from soma_protocol.relay import cluster_of
 from tests.simulation.simulator.checkers import Checker
 from tests.simulation.simulator.instance import Instance
 from tests.simulation.simulator.ledger import Message
@@ -18,7 +21,7 @@ class GossipChecker(Checker):
 
     Delivery is required for insights that an honest member published, provided that an honest
     bridge is still running. A bridge must not forward an insight that it knows has already been
-    forwarded.
+    forwarded. A sibling's insight must come down a hierarchy only if a question has its subject.
     """
 
     name = "gossip"
@@ -67,11 +70,33 @@ class GossipChecker(Checker):
             for cluster, remote_identity in bridge.remote_identities.items():
                 if _is_working_bridge(bridge, self.world.linked[cluster]):
                     for recipient in members:
+                        if is_below(self.world.cluster, cluster):
+                            self._check_matches(recipient, remote_identity)
                         self._check_insights_arrived(recipient, bridge, remote_identity)
+
+    def _check_matches(self, recipient: Instance, upper_identity: Instance) -> None:
+        """Check that the siblings' insights that were asked for have come down, and no others."""
+        cluster = self.world.cluster
+        nodes = upper_identity.home.nodes
+        asked = {
+            node.text.split()[-1]
+            for node in nodes.list_by_author(None, ("question",), MAX_NODES)
+            if node.is_public and is_in_scope(node.author, cluster)
+        }
+        for node in nodes.list_by_author(None, ("insight",), MAX_NODES):
+            if is_in_scope(node.author, cluster) or is_below(cluster, cluster_of(node.author)):
+                continue
+            is_wanted = node.text.split()[-1] in asked
+            if is_wanted != bool(recipient.home.nodes.get(node.id)):
+                problem = "never received the match" if is_wanted else "received the unasked"
+                self.fail(recipient.name, f"{problem} {node.id[:8]} of {node.author}")
 
     def _check_insights_arrived(
         self, recipient: Instance, bridge: Instance, remote_identity: Instance
     ) -> None:
+        is_downward = any(
+            is_below(self.world.cluster, cluster) for cluster in bridge.remote_identities
+        )
         known = {row[0] for row in recipient.home.db.read("SELECT id FROM node")}
         for item_id, author in remote_identity.home.db.read(
             "SELECT id, author FROM node WHERE audience = 'all'"
@@ -82,6 +107,8 @@ class GossipChecker(Checker):
             " ORDER BY row_id",
             f"%@{self.world.cluster}",
         ):
+            if is_downward and not is_below(self.world.cluster, cluster_of(author)):
+                continue
             message = self._find_genuine_message(item_id, author)
             if item_id not in known and message is not None and message.round >= WARM_UP_ROUNDS:
                 insight = f"{message.kind} {item_id[:8]} of {author} (round {message.round})"
