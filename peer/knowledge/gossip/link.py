@@ -177,13 +177,16 @@ class Link:
                 bundles.append(RelayBundle(relay, key, page_items))
         return bundles
 
-    def compose(self, body: Body, re: str | None = None, thread: str | None = None) -> Item | None:
+    def compose(
+        self, body: Body, re: str | None = None, thread: str | None = None, depth: int = 0
+    ) -> Item | None:
         """Build an automatic item authored by the bridge.
 
         Args:
             body: The body of the item.
             re: The id of the item that it replies to.
             thread: The id of its thread.
+            depth: The length of its chain of automatic replies.
 
         Returns:
             The item, or None if it would exceed the size limit, as the relay of a large page does.
@@ -196,6 +199,7 @@ class Link:
             auto=True,
             re=re,
             thread=thread,
+            depth=depth,
         )
         try:
             return build_item(head, body)

@@ -126,8 +126,9 @@ def get_outcome_above(link: Link, question_id: str) -> str:
 
 def compose_report(link: Link, question: KnowledgeNode, step: str) -> Item | None:
     """Build the report for the member that waits for a search, or None if it has one."""
+    depth = question.item.head.depth
     if find_search_report(link.peer, question.id):
         return None
     bridges = link.peer.home.nodes.get_bridges([question.id])[question.id]
     body = Research(step=step, peer=next(iter(bridges), question.author))
-    return link.compose(body, re=question.id, thread=question.id)
+    return link.compose(body, re=question.id, thread=question.id, depth=depth + 1)

@@ -461,6 +461,10 @@ class AuthorizationChecker(Checker):
 
 def is_gossip_item(instance: Instance, item: dict[str, Any]) -> bool:
     """Return whether an item forwards data between clusters or replies to a forwarded item."""
+    if item["kind"] == "research" and item["body"]["step"] in ("searched", "partial"):
+        question = instance.home.nodes.get(item["re"])
+        is_reply = question is not None and item.get("depth") == question.item.head.depth + 1
+        return is_reply and bool(instance.remote_identities)
     if item["kind"] in ("relay", "erasure"):
         return bool(instance.remote_identities)
     query = "SELECT 1 FROM forwarded_item WHERE id = ?"
