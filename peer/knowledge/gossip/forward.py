@@ -128,6 +128,7 @@ def _forward_queued_items(link: Link) -> int:
         return 0
     visits = {item_id: count - 1 for item_id, count in selection.visits.items()}
     bundles = link.build_relays((node.item for node in selection.chosen.values()), visits)
+    link.provide_rosters({cluster_of(node.author) for node in selection.chosen.values()})
     deferred = [(item_id, *delay) for item_id, delay in selection.deferred.items()]
     with home.transaction(durable=bool(bundles or selection.reports)):
         link.publish(bundles, selection.reports)

@@ -213,7 +213,7 @@ class Link:
     def provide_rosters(self, clusters: Collection[str]) -> None:
         """Publish the rosters of clusters in the destination, now and whenever they change.
 
-        Must be called inside a transaction.
+        Must be called outside a transaction, because it writes to the shared folder.
 
         Raises:
             ShareUnavailableError: The rosters cannot precede the items that they verify.
@@ -229,7 +229,8 @@ class Link:
             pass  # A file that was planted in place of a roster must not stop the link.
         # The bridge verifies the authors like any other member (LINK-20).
         for cluster in sorted(clusters):
-            fetch_author_roster(peer, cluster, peer.address)
+            with peer.home.transaction(durable=False):
+                fetch_author_roster(peer, cluster, peer.address)
 
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
         """Publish forwarded pages (relays) and other items in the destination cluster.
@@ -239,7 +240,6 @@ class Link:
         home = self.peer.home
         relays = [bundle.relay for bundle in bundles]
         home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())
-        self.provide_rosters({cluster_of(bundle.items[0].head.author) for bundle in bundles})
         for relay, key, items in bundles:
             ids = [item.id for item in items]
             bridge = self.peer.address

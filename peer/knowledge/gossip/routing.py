@@ -12,6 +12,7 @@ previous hop, or to the link's daily budget if that is larger.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from hashlib import sha256
 
 from peer.bus.delivery import cross_cluster
@@ -24,7 +25,6 @@ from peer.trust.governance.remote_members import fetch_remote_roster, track_remo
 from peer.trust.policy import Action, allows
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import is_below
 from soma_protocol.messages import Item, Note, Relay
 from soma_protocol.relay import RelayedMail, cluster_of, route_sort_key
 
@@ -53,10 +53,15 @@ def route_messages(link: Link) -> int:
     ]
     with_files = [relay for relay, _ in relays_with_keys if relay.head.attachments]
     _copy_attachments(link, with_files)
+    for relay, key in relays_with_keys if link.is_downward else ():
+        with suppress(RuleError):  # The linked identity reported the error on arrival.
+            mail = cross_cluster.verify_relayed_mail(link.remote, relay, key)
+            if not _is_blocked(link, mail):
+                _provide_roster(link, cluster_of(mail.author))
     with link.peer.home.transaction():
         count = sum(_route_relay(link, relay, key) for relay, key in relays_with_keys)
         state.put(cursor_key, f"{epoch} {relays[-1][0]}")
-    if count and is_below(link.source, link.peer.identity.cluster):
+    if count and link.is_upward:
         _request_recipient_rosters(link, [relay for relay, _ in relays_with_keys])
     # Release forwarded attachments, or they would use up the identity's storage quota.
     if with_files:
@@ -121,8 +126,6 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         or not _consume_rate_limit(link, mail.author, sender)
     ):
         return False
-    if is_below(local_cluster, link.source):
-        _provide_roster(link, cluster_of(mail.author))
     if mail.to == peer.address:
         return _deliver_locally(link, mail, relay)
     if destination == local_cluster:
