@@ -41,7 +41,8 @@ class Recorder:
         )
         self._item_cursors[peer.address] = get_last_item_row_id(peer.home.db)
         for item_id, kind, audience, auto, data in rows:
-            if kind not in ("insight", *_MESSAGE_KINDS):
+            is_offer = kind == "insight" and auto
+            if is_offer or kind not in ("insight", *_MESSAGE_KINDS):
                 continue
             fields = canonical.decode(data)
             text = fields.get("body", {}).get("text", "")

@@ -25,7 +25,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import OWNERS, Action, allows, classify, list_writers
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
-from soma_protocol.relay import LOCAL_TOPIC
+from soma_protocol.relay import LOCAL_TOPIC, OFFER_TOPIC
 
 if TYPE_CHECKING:
     from peer.bus.mail.send import Sent
@@ -152,6 +152,8 @@ def _build_record(
 def _list_topics(peer: LocalPeer, node: KnowledgeNode) -> list[str]:
     """Return an insight's topics, or for an answer those of a teammate's question."""
     topics = extract_topics(node.item)
+    if OFFER_TOPIC in topics:
+        return []
     question = peer.home.nodes.get(node.item.head.re or "") if node.kind == "answer" else None
     if question is not None and allows(
         peer, Action.SHOW_TEXT, *list_writers(question), item_id=question.id

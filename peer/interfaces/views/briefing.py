@@ -95,7 +95,9 @@ def list_sections(peer: LocalPeer, session_name: str = "") -> list[Section]:
         home[KnowledgeStore].list_questions_for(peer.address, MAX_QUESTIONS)
     )
     own_questions = home.nodes.list_by_author(peer.address, (Question.kind,), MAX_QUESTIONS)
-    own_questions = [node for node in own_questions if _is_readable(peer, node.id)]
+    own_questions = [
+        node for node in own_questions if not node.item.head.auto and _is_readable(peer, node.id)
+    ]
     announced = [*map(describe_node, beliefs.list_active_announcements())]
     feed = f"peer knowledge feed {peer.name}"
     sections = [

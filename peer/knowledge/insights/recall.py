@@ -39,6 +39,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.names import to_full_address
 from soma_protocol.records import record, replace
+from soma_protocol.relay import OFFER_TOPIC
 from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
@@ -328,7 +329,7 @@ class KnowledgeSearch:
             topic=query.topic,
             author=query.author and to_full_address(query.author, self._cluster),
             since_ms=self._parse_since(query),
-            muted=list_muted(self._home),
+            muted=[*list_muted(self._home), *([] if query.topic else [OFFER_TOPIC])],
             # An agent's direct messages are a part of its memory, which has rules of its own.
             public=self._beliefs.is_restricted or is_agent_home(self._home),
         )

@@ -90,7 +90,7 @@ class LinkedFollowUp:
         """Ask the next agent if none is at work, and return whether the result must wait."""
         question = self._question
         if self._has_answer:
-            if question.pending_assignment:
+            if not question.is_declared_closed:
                 self._send(ALL, Research(step="closed"))
             return False
         if self._referral and not self._reply and self._wait_since(self._referral.stored_at):

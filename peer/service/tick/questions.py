@@ -146,8 +146,10 @@ class _FollowUp:
             return
         if question.node.is_public and question.id in self._touched_ids:
             self._dismiss_settled_question(question)
-        if self._has_agent and peer.address in (each.researcher for each in question.assignments):
-            self.followed_ids.add(question.id)
+        assignments = question.assignments if self._has_agent else []
+        if own := [entry for entry in assignments if entry.researcher == peer.address]:
+            if own[-1].outcome != "busy":  # Otherwise only another assignment needs a step.
+                self.followed_ids.add(question.id)
             if self._may_answer(question):
                 self._report_answer(question)
                 self._advance_research(question)

@@ -137,6 +137,7 @@ def test_only_the_first_answer_of_the_expert_counts(tmp_path: Path, is_muted: bo
     assert not sites.continue_asker()
     run_turn_in_process(sites.expert, lambda turn: FACT, Peer.from_local)
     sites.sync()
+    assert asked in history.find_closed_ids(sites.asker, homes.list_nodes(sites.asker, "question"))
     if is_muted:
         set_muted(sites.asker.home, "ada@far.top")
     [turn] = sites.continue_asker()
