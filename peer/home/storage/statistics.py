@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.home.storage.database import Database
-from soma_protocol import DAY_MS
+from soma_protocol import DAY_MS, limits
 
 
 def summarize_knowledge(db: Database) -> str:
@@ -26,6 +26,15 @@ def summarize_knowledge(db: Database) -> str:
 def get_last_item_row_id(db: Database) -> int:
     """Return the row id of the newest stored item, or 0 if there is none."""
     return db.read_int("SELECT coalesce(max(row_id), 0) FROM item")
+
+
+def has_short_wait_ended(db: Database, source: str, after_ms: int, until_ms: int) -> bool:
+    """Return whether a briefly deferred item from a linked cluster became due between two ages."""
+    sql = (
+        "SELECT 1 FROM forward_queue WHERE source = ? AND due_ms > ? AND due_ms <= ?"
+        " AND due_ms - since_ms <= ? LIMIT 1"
+    )
+    return db.read_one(sql, source, after_ms, until_ms, limits.linked_wait_ms) is not None
 
 
 def has_question_since(db: Database, day: int) -> bool:

@@ -107,14 +107,14 @@ class HostedAgents:
         watchers: list[tuple[str, str]] = []  # A routine's folder, and the agent's directory.
         for folder in folders:
             with suppress(SomaError):  # `peer status` reports a damaged agent.
-                peer = (self._agents.get(folder) or self._open(folder)).peer
+                peer, scanner = self._agents.get(folder) or self._open(folder)
                 if not is_active_agent(peer):
                     self._agents.pop(folder).peer.home.close()
                     continue
                 feed_heads.append(peer.home.sent.get_feed_head())
                 routines = peer.home[RoutineStore].list_checked()
                 watchers += [(routine.watch, folder) for routine in routines if routine.watch]
-                if is_tick_needed(peer) or _is_tick_requested(peer):
+                if is_tick_needed(peer) or _is_tick_requested(peer) or scanner.has_awaited_result():
                     self._due.add(folder)
         self._poll_watches(watchers)
         if feed_heads != self._feed_heads:

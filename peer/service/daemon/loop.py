@@ -205,7 +205,7 @@ class DaemonLoop:
             scan_at_ms = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
             if self._now_ms() >= scan_at_ms and self._scan():
                 return "change"
-            if self._bridges.has_news_for_host():
+            if self._bridges.has_news_for_host() or self._scanner.has_awaited_result():
                 return "change"
         except ShareError as error:
             self._handle_outage(error)

@@ -88,6 +88,16 @@ class FolderScanner:
             names - previous.get(folder, set()) for folder, names in self._known.items()
         )
 
+    def has_awaited_result(self) -> bool:
+        """Return whether a question under way has news, or raise `ShareError` during an outage.
+
+        Feeds send no notifications, so this is polled. It reads them only while the peer waits.
+        """
+        if not self._alerts.awaits_result:
+            return False
+        with get_batching(self._peer.share).snapshot(allow_cached=True):
+            return self._alerts.flag_urgent_feeds()
+
     def _list_names(self, folder: str) -> set[str]:
         is_valid_name = self.folders[folder]
 

@@ -32,6 +32,16 @@ def get_follow_up_ms(peer: LocalPeer) -> int:
     return int(at_ms) + int(wait_ms)
 
 
+def get_deadline_ms(peer: LocalPeer) -> int:
+    """Return the wall-clock time at which a followed question is worth a tick of its own, or 0."""
+    state = peer.home.state
+    if not state.has(state_keys.FOLLOWED_QUESTIONS):
+        return 0
+    _, at_ms, wait_ms = (state.get(state_keys.QUESTION_FOLLOW_UP) or "- 0 0").split()
+    # A failed follow-up has no wait, and would otherwise cause one tick after another.
+    return int(at_ms) + int(wait_ms) if int(wait_ms) else 0
+
+
 def summarize_inputs(peer: LocalPeer) -> str:
     """Return a hash of everything but the time on which the next steps depend."""
     db = peer.home.db
