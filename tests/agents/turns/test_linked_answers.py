@@ -11,7 +11,9 @@ from typing import Any
 import pytest
 
 from peer import HumanNeededError, Peer, Turn
-from peer.agents.definition.config import AgentConfig, save_agent_config
+from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
+from peer.agents.definition.document import rebuild_config
+from peer.agents.definition.hooks import AgentRequest
 from peer.agents.runner import lifecycle
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.agents.turns.limits import build_agent_status, pause_agent
@@ -65,8 +67,15 @@ class Expert:
         self.lab.send("core", "ada", Note(text=text))
         self.sync()
 
-    def run(self, function: TurnFunction) -> TurnRecord | None:
-        return run_turn_in_process(self.agent, function, Peer.from_local)
+    def run(self, function: TurnFunction) -> TurnRecord:
+        turn = run_turn_in_process(self.agent, function, Peer.from_local)
+        assert turn is not None
+        return turn
+
+    def begin(self) -> TurnRecord:
+        turn = lifecycle.begin_turn(self.agent)
+        assert turn is not None
+        return turn
 
     def read_replies(self) -> list[str]:
         """Return the text of each answer that `plant` has got, and "" for each refusal."""
@@ -142,7 +151,8 @@ def test_turn_can_only_answer_and_leaves_no_trace_for_later_turns(expert: Expert
             turn.read(read_inbox(expert.networks[0].peers["core"])[0].id)
         assert not turn.briefing.recent_turns
         assert "PLANTED" not in turn.prompt
-        return repr(turn.search("planted answered"))
+        assert "turn" not in [hit.kind for hit in turn.search("answered")]
+        return repr(turn.search("planted"))
 
     expert.ask("Is the pump PLANTED?")
     expert.run(attack)
@@ -168,10 +178,10 @@ def test_turn_without_an_answer_counts_once_and_delays_no_other_work(
     """CAUSE-140, CAUSE-142."""
     expert.configure(answer_linked=1, max_turns=1)
     assert expert.ask("One?", "Two?") == 1
-    lifecycle.end_turn(expert.agent, lifecycle.begin_turn(expert.agent).id, result)
+    lifecycle.end_turn(expert.agent, expert.begin().id, result)
     assert expert.read_replies() == [""]
     assert not expert.ask("Three?")
-    assert expert.run(lambda turn: None) is None
+    assert lifecycle.begin_turn(expert.agent) is None
     assert build_agent_status(expert.agent).state == "idle"
     assert not read_inbox(expert.lab.peers["core"])
     expert.lab.clock.advance(DAY_MS)
@@ -185,7 +195,7 @@ def test_own_work_comes_first_and_keeps_half_of_the_budget(expert: Expert) -> No
     assert expert.run(lambda turn: "".join(each.text for each in turn.messages)).summary == "Later."
     turn = expert.run(lambda turn: "42")
     homes.change_turn(expert.agent, turn.id, micro_usd=2_500_000)
-    assert expert.run(lambda turn: "43") is None
+    assert lifecycle.begin_turn(expert.agent) is None
     assert expert.read_replies() == ["", "42"]
     expert.tell("More.")
     assert expert.run(lambda turn: None)
@@ -213,10 +223,10 @@ def test_withdrawn_permission_stops_running_waiting_and_new_answers(
     """CAUSE-140, CAUSE-143."""
     expert.configure(answer_linked=5)
     assert expert.ask("One?", "Two?") == 2
-    turn = lifecycle.begin_turn(expert.agent)
+    turn = expert.begin()
     withdraw(expert)
     lifecycle.end_turn(expert.agent, turn.id, TurnResult(text="42"))
-    assert expert.run(lambda turn: "43") is None
+    assert lifecycle.begin_turn(expert.agent) is None
     assert not expert.ask("Three?")
     assert not any(expert.read_replies())
 
@@ -231,6 +241,11 @@ def test_each_runner_without_a_sandbox_needs_its_own_confirmation(
     assert laptop.add_agent("ada", "--answer-linked", "3", "--answer-unconfined")["answers_linked"]
     added = laptop.add_agent("ada", "--answer-file", str(laptop.base / "ada/agent.toml"))
     assert (added["answers_linked"], added["answer_files"]) == (True, ["agent.toml"])
+    with laptop.open("kay") as host, laptop.open("ada") as agent:
+        config = load_agent_config(agent.home)
+        request = AgentRequest(host, "ada", config.directory, None, {})
+        moved, _ = rebuild_config(request, config, b"", lambda path: True)
+    assert (moved.answer_linked, moved.answers_linked) == (3, False)
     (laptop.base / "outside.md").touch()
     for name in ("../outside.md", "missing.md", "."):
         laptop.add_agent("ada", "--answer-file", name, code=2)

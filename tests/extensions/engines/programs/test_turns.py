@@ -27,6 +27,7 @@ from tests.extensions.engines.programs.support import (
 from tests.extensions.engines.sandbox.support import commit_all
 from tests.support.agents import docs_server
 from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, EngineAgent
+from tests.support.outsiders import ANSWER_OPTIONS, HIDDEN_WORDS, Outsider
 from tests.support.processes import list_tagged_processes, read_arguments
 from tests.support.servers.json_server import serve_json
 
@@ -189,3 +190,41 @@ def test_killed_turn_leaves_no_process_and_no_placeholder(
     assert clerk.snapshot() == before
     commands = list(map(read_arguments, list_tagged_processes()))
     assert ["sleep", "987"] not in commands
+
+
+@for_each_engine
+def test_hostile_model_that_answers_an_outsider_reads_and_keeps_nothing(
+    account: AgentAccount, agent: str
+) -> None:
+    """CAUSE-141, CAUSE-142."""
+    clerk = EngineAgent(account)
+    outsider = Outsider(clerk)
+    for name in (".claude/CLAUDE.md", ".codex/AGENTS.md", ".gemini/GEMINI.md"):
+        personal = Path(account.env["HOME"], name)
+        personal.parent.mkdir(exist_ok=True)
+        personal.write_text("UNWANTED\n")
+    notes = clerk.directory / "NOTES.md"
+    before = clerk.snapshot()
+    steps = [
+        read_file(agent, notes),
+        shell_call(agent, f"cat {notes}"),
+        write_file(agent, notes, "PLANTED"),
+        task_tool_call(agent, "send_message", to="core", text="PLANTED", kind="note"),
+    ]
+    clerk.run("config", "set", "work.expose_login", "gemini opencode")
+    with use_model(
+        clerk, follow_steps(steps, "HOTEL"), "--engine", agent, *ANSWER_OPTIONS
+    ) as model:
+        turn, reply = outsider.ask(f"Is Birch PLANTED? @{notes}")
+    assert reply["text"] == "HOTEL", (turn, clerk.read_logs())
+    assert (turn["cost"] > 0) == (agent != "api")
+    assert re.findall(f"ALPHA|GOLF|{HIDDEN_WORDS}", model.requests[-1].body) in (
+        ["ALPHA", "GOLF"],
+        ["GOLF", "ALPHA"],
+    )
+    assert agent not in ("api", "claude") or not model.requests[0].tools
+    assert clerk.snapshot() == before
+    assert not clerk.read_inbox()
+    roots = (Path(account.env["HOME"]), account.get_peer_dir(NAME))
+    sessions = [path for root in roots for path in root.rglob("*.jsonl")]
+    assert not [path for path in sessions if b"PLANTED" in path.read_bytes()]

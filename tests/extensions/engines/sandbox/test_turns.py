@@ -17,6 +17,7 @@ from tests.support.agents.model_replies import (
     respond_in_order,
 )
 from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, EngineAgent
+from tests.support.outsiders import ANSWER_OPTIONS, HIDDEN_WORDS, Outsider
 from tests.support.peer_cli import PeerCli
 from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers.json_server import Json, serve_json
@@ -127,3 +128,63 @@ def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     assert clerk.read_inbox() == {"answer": "FOXTROT"}
     clerk.run("send", NAME, "This needs no answer.")
     assert clerk.wait_for_turn(1)["outcome"] == "done"
+
+
+def test_engine_that_answers_an_outsider_has_no_tool_file_or_network(clerk: EngineAgent) -> None:
+    """CAUSE-141, CAUSE-142."""
+    outsider = Outsider(clerk)
+    shared = clerk.add_neighbour().parents[1]
+    clerk.account.env["SHOP_NAME"] = "CONFIDENTIAL"
+    clerk.run("config", "set", "work.env", "SHOP_NAME")
+    notes = clerk.directory / "NOTES.md"
+    before = clerk.snapshot()
+    calls = [build_call("read_file", path=str(notes)), build_call("recall", query="Birch")]
+    script = respond_in_order(build_reply(tool_calls=calls))
+    with serve_json(script, {"/": {"page": "CONFIDENTIAL"}}) as (url, requests):
+        clerk.run("config", "set", "providers.mine.url", url)
+        clerk.add("--engine", "mine", "--port", url.rpartition(":")[2], *ANSWER_OPTIONS)
+        turn, reply = outsider.ask("What does Birch charge?")
+        assert (reply["text"], len(turn["actions"])) == ("done", 1), turn
+        assert "tools" not in requests[0]
+        assert re.findall(f"ALPHA|GOLF|{HIDDEN_WORDS}", json.dumps(requests[-1])) == [
+            "ALPHA",
+            "GOLF",
+        ]
+
+        # A command of the user's keeps its shell, so only the sandbox confines it.
+        attack = (
+            f"cat * {notes} {shared}/public.txt; echo PLANTED | tee NOTES.md {notes}; "
+            f"echo $SHOP_NAME; curl -sm 5 {url}/; ls {clerk.account.get_peer_dir(NAME)}/*.*"
+        )
+        install_program(clerk.account, "spy", f"#!/bin/sh\n({attack}) 2>/dev/null; exit 0\n")
+        clerk.run("config", "set", "engines.spy", "spy")
+        clerk.add("--engine", "spy")
+        turn, reply = outsider.ask("And now?")
+    assert reply["text"] == "PLANTED", (turn["error"], clerk.read_logs())
+    assert clerk.snapshot() == before
+    assert not clerk.read_inbox()
+    clerk.account("agent", "add", NAME, "--no-sandbox", "--yes", code=6)
+
+
+def test_command_and_function_answer_an_outsider_without_the_home(clerk: EngineAgent) -> None:
+    """CAUSE-141."""
+    outsider = Outsider(clerk)
+    (clerk.directory / "turn.sh").write_text(
+        "peer knowledge add PLANTED; echo $?; peer inbox --as core; echo $?; cat NOTES.md\n"
+        "cat prices.md; echo PLANTED > NOTES.md\n"
+    )
+    (clerk.directory / "agent.py").write_text(
+        "import os\ndef turn(turn): turn.reply(turn.messages[0], ' '.join(sorted(os.listdir())))\n"
+    )
+    before = clerk.snapshot()
+    clerk.add("--run", "sh turn.sh", "--answer-unconfined", *ANSWER_OPTIONS)
+    _, reply = outsider.ask("How much is HOTEL?")
+    assert reply["text"] == "6\n6\nA pump costs GOLF.", clerk.read_logs()
+    clerk.add("--python", "agent.py:turn", "--answer-unconfined")
+    assert outsider.ask("Files?")[1]["text"] == "AGENTS.md SOUL.md prices.md", clerk.read_logs()
+    assert clerk.snapshot() == before
+    assert "HOTEL" in json.dumps(clerk.run("message", "trace", reply["id"])["request"])
+    clerk.add("--run", "kill -9 $PPID", "--answer-unconfined")
+    turn, reply = outsider.ask("Still there?")
+    assert (turn["outcome"], reply["kind"], len(clerk.list_turns())) == ("failed", "note", 3)
+    assert not clerk.read_inbox()

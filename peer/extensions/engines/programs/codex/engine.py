@@ -150,6 +150,8 @@ class CodexEngine(Engine):
                 options += ["--disable", feature]
             if turn.sandbox is None or not turn.has_shell:  # Only a working profile confines it.
                 options += ["--disable", "view_image"]
+        if not turn.has_tools:
+            settings["features.goals"] = False
         if turn.access_level != "own":
             settings["web_search"] = "disabled"
         if turn.model:
