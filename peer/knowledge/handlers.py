@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from peer.home.text import format_insight_age
 from peer.knowledge.globs import prefix_scope
 from soma_protocol.effect import Effect, Send, StoreKnowledge
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
@@ -65,7 +64,7 @@ def quote_insight(insight: FoundInsight) -> Answer:
     text = f"{body.text[:MAX_INSIGHT_CHARS]}… (shortened)" if is_too_long else body.text
     text = prefix_scope(text, body.triggers.paths if body.triggers else ())
     details = [insight.item.head.author, f"certainty {insight.belief.opinion.certainty:.2f}"]
-    details.append(format_insight_age(insight.age_s))
+    details.append(insight.age)
     if body.worker:
         details[0] = f"{body.worker} via {details[0]}"
     if insight.belief.contested:

@@ -18,13 +18,13 @@ class FoundInsight:
 
     Attributes:
         authors: The full addresses of all peers that published this text, the item's author first.
-        age_s: The seconds since it was written.
+        age: The time since it was written, as a phrase for a quotation.
     """
 
     item: Item
     belief: Belief
     authors: tuple[str, ...]
-    age_s: int
+    age: str
 
 
 class HandlerView(Protocol):

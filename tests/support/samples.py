@@ -116,7 +116,7 @@ BODIES: tuple[Body, ...] = (
     Announcement(text="on it", topics=("nfs",)),
     Alert(text="disk full", severity="critical"),
     Endorsement(text="so it is"),
-    Dispute(reason="it does not"),
+    Dispute(reason="it does not", is_outdated=True),
     Retraction(reason="I was wrong"),
     Erasure(items=("5d" * 32,)),
     Escalation(key="quarantine", text="a fork", remedy="see to it", report_count=2),

@@ -164,7 +164,7 @@ bodies: st.SearchStrategy[Body] = st.one_of(
     st.builds(Announcement, text=texts, topics=word_lists),
     st.builds(Alert, text=texts, severity=st.sampled_from(("info", "warn", "critical"))),
     st.builds(Endorsement, text=texts),
-    st.builds(Dispute, reason=texts),
+    st.builds(Dispute, reason=texts, is_outdated=st.sampled_from([None, True])),
     st.builds(Retraction, reason=texts),
     st.builds(Erasure, items=st.lists(hashes, max_size=3).map(tuple)),
 )

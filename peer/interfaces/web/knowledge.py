@@ -35,7 +35,7 @@ _NAME_CHARS = 26
 _TONES = {"supports": "good", "outdates": "faint", "refutes": "bad", "supersedes": "bad"}
 _RATING_LABELS = {
     "supports": "endorsed",
-    "outdates": "called outdated",
+    "outdates": "outdated",
     "refutes": "disputed",
     "supersedes": "replaced",
 }

@@ -47,6 +47,7 @@ MAX_REVISIONS = 20  # The length of a chain of versions that is followed.
 MAX_REPLACEMENTS = 3  # For each hit.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
 _HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
+_RATED_DOWN = ("outdated", "disputed")
 MemorySearch = Callable[[str, private_search.RecordFilter, int], Iterable[PrivateRecord]]
 
 
@@ -250,7 +251,10 @@ class KnowledgeSearch:
         )
 
     def explain_hidden(self, peer: LocalPeer, result: RecallResult) -> RecallResult:
-        """Return a result of `run` with the `hidden_reason` of each insight, given the reader."""
+        """Return a result of `run` with the `hidden_reason` of each insight, given the reader.
+
+        Insights that ratings hide exchange places with the other current ones, and follow them.
+        """
         hits = [hit for hit in result.hits if hit.kind == Insight.kind]
         ids = {item_id for hit in hits for item_id in (hit.id, hit.outranked_by) if item_id}
         with self._home.db.pin_data_version():
@@ -264,7 +268,15 @@ class KnowledgeSearch:
                 reasons[hit.id] = withheld[hit.id]
             elif hit.outranked_by and hit.outranked_by not in withheld:
                 reasons[hit.id] = "outranked"
-        explained = (replace(hit, hidden_reason=reasons.get(hit.id)) for hit in result.hits)
+        explained = [replace(hit, hidden_reason=reasons.get(hit.id)) for hit in result.hits]
+        current = {
+            place: hit
+            for place, hit in enumerate(explained)
+            if hit.words and (hit.kind, hit.state) == (Insight.kind, "current")
+        }
+        ordered = sorted(current.values(), key=lambda hit: hit.hidden_reason in _RATED_DOWN)
+        for place, hit in zip(current, ordered, strict=True):
+            explained[place] = hit
         return replace(result, hits=tuple(explained))
 
     def _find(self, query: Query, progress: Progress) -> _Matches:

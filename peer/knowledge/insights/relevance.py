@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
@@ -33,6 +34,7 @@ from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
+from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from peer.trust.governance.squads import list_own_squads
 from peer.trust.policy import Action, allows, build_classifier
@@ -483,13 +485,18 @@ def _select_usable(
 def drop_disputed_texts(
     peer: LocalPeer, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
 ) -> list[KnowledgeNode]:
-    """Remove the unrated copies of the candidates that the local peer disputes.
+    """Remove the unrated copies of the candidates that the local peer or its owner disputes.
 
     A price can return. If a dispute may only mean that the fact had changed, it therefore spares
     the same author's later statement.
     """
     opinions = peer.home[KnowledgeStore].list_opinions_on([node.id for node in candidates])
     own = {opinion.target: opinion for opinion in opinions if opinion.witness == peer.address}
+    personal = [opinion for opinion in opinions if not opinion.is_feedback]
+    if personal and is_agent_home(peer.home):
+        for opinion in ReputationScorer(peer.home, peer.address).filter_credible(personal):
+            if may_declare_rules(peer, opinion.witness, peer.address):
+                own[opinion.target] = opinion
     disputed: dict[str, list[KnowledgeNode]] = {}
     for node in candidates:
         if node.id in own and not own[node.id].is_positive:

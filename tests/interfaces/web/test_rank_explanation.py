@@ -39,6 +39,7 @@ def test_search_explains_ranks_and_names_the_reason_for_each_hidden_insight(tmp_
         lie: (0, 1, "disputed"),
         rival: (0, 1, "outranked"),
     }
+    assert [hit["id"] for hit in hits] == [best, rival, stale, lie, replaced]
     rows = re.findall(r'(?s)<li class="split-row.*?</li>', client.get("/knowledge?q=flour"))
     for hit, row in zip(hits, rows, strict=True):
         assert hit["score"] == pytest.approx(hit["relevance"] * (2 + hit["reputation"]), abs=0.01)

@@ -10,6 +10,7 @@ import pytest
 
 from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
+from peer.home.caller import Caller
 from peer.interfaces.mcp.turn_tools import recall, share_insight
 from peer.knowledge.insights.feedback import Verdict
 from peer.knowledge.reputation.scores import ReputationScorer
@@ -121,6 +122,32 @@ def test_owner_alone_hides_an_insight_from_its_agents_whose_search_marks_it(
     team.sync()
     assert list_briefed(team, "ada") == list_briefed(team, "ben") == []
     assert [hit["hidden_reason"] for hit in team.search("ben")] == [reason]
+
+
+@pytest.mark.parametrize("rater", ["ada", "core"])
+def test_outdated_hides_earlier_copies_but_not_a_fact_that_holds_again(
+    team: LinkedTeam, rater: str
+) -> None:
+    insight_id = team.publish("pia", FACT, FACT)
+    if rater == "core":
+        get_user(team).rate(insight_id, "outdated")
+        team.sync()
+    else:
+        rate(team, rater, insight_id, "outdated")
+    assert list_briefed(team, "ada") == []
+    team.publish("pia", FACT)
+    assert list_briefed(team, "ada") == [FACT]
+
+
+def test_replacement_of_a_general_insight_stays_general_in_a_repository(
+    team: LinkedTeam, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.knowledge.insights.scope.identify_repository", lambda path: "a.org/b")
+    user = Peer.from_local(replace(team.lab.peers["core"], caller=Caller(directory=".")))
+    for is_general in (True, False):
+        original = user.share(FACT, everywhere=is_general)
+        sent = user.share(NEW_FACT, supersedes=original.ids)
+        assert (sent.repository is None, sent.retracted) == (is_general, ())
 
 
 def test_strangers_cannot_hide_an_insight_as_outdated() -> None:

@@ -106,7 +106,7 @@ def share(
         _format_shared(peer, sent, text, body.topics),
         repository=sent.repository,
         squad=sent.squad,
-        **({"retracted": stranded_ids} if stranded_ids else {}),
+        retracted=stranded_ids,
     )
 
 

@@ -23,7 +23,7 @@ def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCl
     """KNOW-7."""
     output = peer("knowledge", "search", "--as", "core", "conducting").stdout
     assert "librarian  insight" in output
-    assert "trust 0.5" in output
+    assert "score 0.5" in output
     assert "| copper conducts heat" in output
     assert "\x1b" not in output
     answer = peer("knowledge", "search", "--as", "core", "copper", "zeugma", "--json").json
