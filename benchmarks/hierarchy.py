@@ -17,7 +17,6 @@ import re
 import resource
 import subprocess
 import time
-from collections import Counter
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, suppress
@@ -147,7 +146,7 @@ def measure_tree(agents: int, seed: int = 1, *, shares_checks: bool = True) -> C
         agents=agents,
         root_insights=sum(result.clusters[0] in entry.reached_s for entry in result.insights),
         needs=needs,
-        continued=sum(count > 1 for count in workload.turn_counts.values()) / needs,
+        continued=len(workload.continued) / needs,
         met=len(workload.met) / needs,
         cpu_s=time.process_time() - started_s,
         peak_mib=_get_peak_mib(),
@@ -165,7 +164,7 @@ class _Workload:
         facts = random.sample(_read_facts(), len(addresses))
         self._known = dict(zip(addresses, facts, strict=True))
         self.needs: dict[str, Fact] = {}
-        self.turn_counts: Counter[str] = Counter()  # From the turn that asks.
+        self.continued: set[str] = set()
         self.met: set[str] = set()
         messages = []
         for index, site in enumerate(sites):
@@ -192,13 +191,15 @@ class _Workload:
         if _PUBLISH in notes:
             with suppress(SecretError):  # A need for this sentence then counts as unmet.
                 turn.share(self._known[address].sentence)
-        if (need := self.needs.get(address)) and need.question in notes:
-            self.turn_counts[address] += 1
+        need = self.needs.get(address)
+        if need and need.question in notes:
+            turn.ask("all", need.question)
+        elif need and any("message" in cause for cause in turn.briefing.causes):
+            # Only a continued turn has an earlier message among its causes.
+            self.continued.add(address)
             shown = [row["text"] for row in turn.briefing.insights]
             shown += [mail.text for mail in turn.messages]
-            if self.turn_counts[address] == 1:
-                turn.ask("all", need.question)
-            elif any(need.sentence in text for text in shown):
+            if any(need.sentence in text for text in shown):
                 self.met.add(address)
         return "UNKNOWN"
 

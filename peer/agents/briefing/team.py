@@ -86,6 +86,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), peer)
     scorer = ReputationScorer(peer.home, peer.address)
     titles = {work.id: work.text for work in list_team_work(peer)}
+    contributions = _list_contributions(peer, beliefs, names[:MAX_TEAMMATES])
     rows = []
     for name in names[:MAX_TEAMMATES]:
         address = peer.full_address(name)
@@ -109,7 +110,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
                 state=status.get("state", state) if is_alive else state,
                 work="; ".join(one_line(text, _LINE_CHARS) for text in work if text),
                 reputation=round(scorer.get_reputation(address).expectation, 2),
-                record=_build_record(peer, beliefs, scorer, address),
+                record=_build_record(peer, contributions[name], scorer, address),
             )
         )
     return rows, len(names) - len(rows)
@@ -121,14 +122,27 @@ def list_team_work(peer: LocalPeer) -> list[AnnouncedWork]:
     return [*works, *list_announced_items(peer)]
 
 
+def _list_contributions(
+    peer: LocalPeer, beliefs: Beliefs, names: list[str]
+) -> dict[str, list[KnowledgeNode]]:
+    """Return each teammate's latest visible insights and answers, filtered in one pass."""
+    knowledge = peer.home[KnowledgeStore]
+    latest = {
+        name: knowledge.list_by_author(
+            peer.full_address(name), ("insight", "answer"), _SCANNED_ITEMS
+        )
+        for name in names
+    }
+    visible = beliefs.select_visible([node for nodes in latest.values() for node in nodes])
+    visible_ids = {node.id for node in visible}
+    return {name: [node for node in latest[name] if node.id in visible_ids] for name in names}
+
+
 def _build_record(
-    peer: LocalPeer, beliefs: Beliefs, scorer: ReputationScorer, address: str
+    peer: LocalPeer, nodes: list[KnowledgeNode], scorer: ReputationScorer, address: str
 ) -> list[TopicRecord]:
     """Count a teammate's insights, answers and their ratings on its strongest topics."""
     knowledge = peer.home[KnowledgeStore]
-    nodes = beliefs.select_visible(
-        knowledge.list_by_author(address, ("insight", "answer"), _SCANNED_ITEMS)
-    )
     nodes = [node for node in nodes if scorer.classifier.accepts(address, item_id=node.id)]
     if not nodes:
         return []

@@ -130,7 +130,7 @@ def build_owner_beliefs(
 
     def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         visible = filter_by_squads(home, squads, nodes)
-        return visible if agent_peer is None else filter_searchable(agent_peer, visible)
+        return filter_searchable(agent_peer, visible) if agent_peer and visible else visible
 
     return Beliefs(home, identity.address, now_ms, select_visible, is_owner=True)
 
