@@ -65,11 +65,11 @@ class Reputation:
 
 def compute_reputation(experiences: Iterable[Experience]) -> Reputation:
     """Sum the decayed experiences into a reputation. The result is independent of their order."""
-    all_experiences = list(experiences)
-    return Reputation(
-        fsum(experience.decayed_weight for experience in all_experiences if experience.good),
-        fsum(experience.decayed_weight for experience in all_experiences if not experience.good),
-    )
+    good: list[float] = []
+    bad: list[float] = []
+    for experience in experiences:
+        (good if experience.good else bad).append(experience.decayed_weight)
+    return Reputation(fsum(good), fsum(bad))
 
 
 def is_discredited(reputation: Reputation) -> bool:

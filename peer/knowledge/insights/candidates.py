@@ -10,7 +10,6 @@ items thus use up no limit (RECALL-100).
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice, takewhile
 from math import log
@@ -26,7 +25,7 @@ _BM25_B = 0.4
 _SENTENCE_WORDS = 30
 _PRIOR_ITEMS = 20  # Smooths the rarity of words as if a small home had further, unrelated items.
 _MIN_OTHER_AUTHOR_SHARE = 0.25  # Of the best value, for a match beyond the limit.
-_BATCH = 100
+_BATCH = 50
 
 
 class _Candidate(NamedTuple):
@@ -63,6 +62,7 @@ class WordMatches:
         self._postings, self.is_complete = self._index.list_postings(words, node_filter, authors)
         self._weights = _weigh_matches(self._postings, self._index.count_insights())
         self._text_scores: dict[int, float] = {}
+        self._factors: dict[str, float] = {}
 
     def list_words(self, row_id: int) -> list[str]:
         """Return the words that an item contains, in the order of the query."""
@@ -107,16 +107,18 @@ class WordMatches:
             end = start + _BATCH
             waiting += self._load(row_ids[start:end])
             bound = self._weights[row_ids[end]] * (RANK_OFFSET + 1) if end < len(row_ids) else 0
-            yield from _sort_candidates(entry for entry in waiting if entry.value >= bound)
-            waiting = [entry for entry in waiting if entry.value < bound]
+            if ready := [entry for entry in waiting if entry.value >= bound]:
+                yield from _sort_candidates(ready)
+                waiting = [entry for entry in waiting if entry.value < bound]
 
     def _load(self, row_ids: Sequence[int]) -> list[_Candidate]:
         candidates = []
         for row_id, author, length in self._index.describe_matches(row_ids, self._filter):
             saturation = compute_saturation(length)
             score = self._text_scores[row_id] = self._weights.get(row_id, 0.0) * saturation
-            value = score * self._beliefs.get_reputation(author).rank_factor
-            candidates.append(_Candidate(value, row_id, author))
+            if author not in self._factors:
+                self._factors[author] = self._beliefs.get_reputation(author).rank_factor
+            candidates.append(_Candidate(score * self._factors[author], row_id, author))
         return candidates
 
 
@@ -134,11 +136,12 @@ def compute_rarity(match_count: int, item_count: int) -> float:
 def _weigh_matches(postings: Mapping[str, Collection[int]], item_count: int) -> dict[int, float]:
     """Return the summed inverse document frequencies of each item's words, by row id."""
     total = max([item_count, *map(len, postings.values())])
-    weights: dict[int, float] = defaultdict(float)
+    weights: dict[int, float] = {}
     for row_ids in postings.values():
         rarity = compute_rarity(len(row_ids), total)
-        for row_id in row_ids:
-            weights[row_id] += rarity
+        sums = {row_id: weights[row_id] + rarity for row_id in weights.keys() & row_ids}
+        weights |= dict.fromkeys(row_ids, rarity)
+        weights |= sums
     return weights
 
 
@@ -147,9 +150,10 @@ def _sort_candidates(candidates: Iterable[_Candidate]) -> list[_Candidate]:
 
     The earliest author begins, so that no number of imitators displaces a statement.
     """
-    turns = Counter[tuple[float, str]]()
+    turns: dict[tuple[float, str], int] = {}
     keys = {}
     for entry in sorted(candidates, reverse=True):
-        turns[entry.value, entry.author] += 1
-        keys[entry] = -entry.value, turns[entry.value, entry.author], entry.row_id
+        value, row_id, author = entry
+        turn = turns[value, author] = turns.get((value, author), 0) + 1
+        keys[entry] = -value, turn, row_id
     return sorted(keys, key=keys.__getitem__)

@@ -235,7 +235,7 @@ class KnowledgeSearch:
         matches = self._find(query, progress)
         shared = [hit for hit in matches.hits if hit.node.id not in self._omitted_ids]
         with self._home.db.pin_data_version():
-            hits = [self._build_hit(hit, matches) for hit in shared[: query.limit]]
+            hits = self._build_hits(shared[: query.limit], matches)
         shared_ids = {hit.node.id for hit in shared}
         private = [hit for hit in self._find_private_records(query) if hit.id not in shared_ids]
         if is_agent_home(self._home):
@@ -366,11 +366,25 @@ class KnowledgeSearch:
         newest = sorted(stored.values(), key=lambda node: -node.at)
         return self._beliefs.select_visible(filter_unmuted(self._home, newest)) if newest else []
 
-    def _build_hit(self, hit: SearchHit, matches: _Matches) -> RecallHit:
+    def _build_hits(self, hits: Sequence[SearchHit], matches: _Matches) -> list[RecallHit]:
+        ids = [node.id for hit in hits for node in hit.nodes]
+        squads = self._home.nodes.find_squads(ids)
+        replaced_ids = self._home.nodes.get_incoming_links(ids, ("supersedes",)).keys()
+        return [
+            self._build_hit(hit, matches, squads.get(hit.node.id, ()), replaced_ids) for hit in hits
+        ]
+
+    def _build_hit(
+        self,
+        hit: SearchHit,
+        matches: _Matches,
+        squads: Iterable[str],
+        replaced_ids: Collection[str],
+    ) -> RecallHit:
         cosine = (matches.cosines or {}).get(hit.node.row_id)
         body = hit.node.item.body
         authors = dict.fromkeys(models.label_author(self._beliefs, node) for node in hit.nodes)
-        squads = self._home.nodes.find_squads([hit.node.id]).get(hit.node.id, ())
+        is_replaced = any(node.id in replaced_ids for node in hit.nodes)
         return RecallHit(
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),
@@ -388,7 +402,7 @@ class KnowledgeSearch:
             repository=body.repository if isinstance(body, Insight) else None,
             paths=body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
             squad=min(squads, default=None),
-            replaced_by=self._list_replacements(hit),
+            replaced_by=self._list_replacements(hit) if is_replaced else (),
             caveats=list_caveats(hit.node, self._history),
         )
 

@@ -18,7 +18,6 @@ from soma_protocol.reputation import (
 )
 
 MAX_FEEDBACK_WEIGHT = 4.0  # For the local agents' feedback on one author.
-FEEDBACK_KINDS = ("helped", "wrong")
 
 
 @record
@@ -68,6 +67,8 @@ def sum_evidence(entries: Iterable[Evidence]) -> Reputation:
 
 def cap_evidence(entries: list[Evidence], max_weight: float) -> list[Evidence]:
     """Scale entries down to a total remaining weight, keeping the ratio of good to bad."""
+    if sum(entry.weight for entry in entries) <= max_weight:
+        return entries
     total = sum(entry.remaining_weight for entry in entries)
     if total <= max_weight:
         return entries
@@ -84,8 +85,8 @@ def weigh_ratings(
     divided by n, so disputing everything achieves less than disputing selectively.
 
     Args:
-        ratings: The opinions, by the address of the rated author.
-        local_address: The local peer, whose user's opinions are not limited.
+        ratings: The opinions of all but the local user, by the address of the rated author.
+        local_address: The local peer, whose agents have the limit `MAX_FEEDBACK_WEIGHT`.
 
     Returns:
         The opinions with their final weights, by the address of the rated author.
@@ -105,9 +106,7 @@ def weigh_ratings(
     lone_criticisms = Counter(names[0] for names in critics.values() if len(names) == 1)
     for (author, witness), entries in by_pair.items():
         if witness == local_address:
-            feedback = [entry for entry in entries if entry.kind in FEEDBACK_KINDS]
-            weighted[author] += [entry for entry in entries if entry.kind not in FEEDBACK_KINDS]
-            weighted[author] += cap_evidence(feedback, MAX_FEEDBACK_WEIGHT)
+            weighted[author] += cap_evidence(entries, MAX_FEEDBACK_WEIGHT)
             continue
         divisor = lone_criticisms[witness] if author in critics else 1
         weighted[author] += [

@@ -216,9 +216,12 @@ class _Ledger:
         return self.home[KnowledgeStore].list_opinions_by(self.address)
 
     @cached_property
+    def _user_opinions(self) -> list[OpinionRecord]:
+        return [opinion for opinion in self._own_opinions if not opinion.is_feedback]
+
+    @cached_property
     def _user_evidence(self) -> list[Evidence]:
-        opinions = [opinion for opinion in self._own_opinions if not opinion.is_feedback]
-        return self._weigh_opinions(opinions)
+        return self._weigh_opinions(self._user_opinions)
 
     @cached_property
     def judgements(self) -> EvidenceByPeer:
@@ -271,6 +274,8 @@ class _Ledger:
             for witness in self.classifier.list_allowed(Action.COUNT_OPINION)
             for opinion in knowledge.list_recent_opinions_by(witness, MAX_REPORTS_PER_WITNESS)
         ]
+        if not reports:
+            return self.judgements
         opinions = [*self._own_opinions, *self.filter_trusted(reports)]
         ratings = self._combine(opinions)
         witnesses = _find_discredited(ratings) & {opinion.witness for opinion in reports}
@@ -284,10 +289,11 @@ class _Ledger:
         by_author: dict[str, list[Evidence]] = defaultdict(list)
         eligible = []
         for opinion in opinions:
-            is_by_user = opinion.witness == self.address and not opinion.is_feedback
+            if opinion.witness == self.address and not opinion.is_feedback:
+                continue
             if opinion.witness in discredited:
                 reason = REASON_DISCREDITED_WITNESS
-            elif opinion.target in overruled_ids and not is_by_user:
+            elif opinion.target in overruled_ids:
                 reason = REASON_OVERRULED
             else:
                 eligible.append(opinion)
@@ -296,6 +302,8 @@ class _Ledger:
         for opinion, entry in zip(eligible, self._weigh_opinions(eligible), strict=True):
             by_author[opinion.author].append(entry)
         weighted = weigh_ratings(by_author, self.address)
+        for opinion, entry in zip(self._user_opinions, self._user_evidence, strict=True):
+            weighted.setdefault(opinion.author, []).append(entry)
         for proof in self.home.misbehaviour.list_all():
             weighted.setdefault(proof.offender, []).append(self._from_proof(proof))
         return weighted
@@ -477,7 +485,11 @@ class _Ledger:
 
 
 def _find_discredited(ratings: EvidenceByPeer) -> set[str]:
-    return {author for author, entries in ratings.items() if is_discredited(sum_evidence(entries))}
+    return {
+        author
+        for author, entries in ratings.items()
+        if not all(entry.good for entry in entries) and is_discredited(sum_evidence(entries))
+    }
 
 
 def _find_late_disputes(opinions: list[OpinionRecord]) -> set[str]:
