@@ -40,7 +40,7 @@ from peer.extensions.engines.turns.protection import (
     protect_directory,
     restore_directory,
 )
-from peer.extensions.engines.turns.turn_run import TurnPrompt, TurnRun
+from peer.extensions.engines.turns.turn_run import BUDGET_SPENT, TurnPrompt, TurnRun
 from peer.extensions.engines.turns.workspace import Workspace
 from peer.home.agent_facts import get_agent_directory
 from peer.home.environment import load_account, override_environment
@@ -217,6 +217,8 @@ class _EngineChain:
                 self.remarks += confinement.describe_refusals(turn, run.refusals.list_refusals())
         except (OSError, UsageError) as error:
             return _postpone(f"cannot start {name}: {error}")
+        if ending is BUDGET_SPENT and turn.is_restricted:
+            return TurnResult(error="the rest of its budget is reserved for its own work")
         if isinstance(ending, TurnResult):
             return ending
         if ending.error:
