@@ -34,7 +34,7 @@ INPUTS  := $(CREATED) pyproject.toml constraints.txt
 LATEST      := build/latest
 EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory/test_vectors.py tests/contract \
                tests/extensions/code/contract \
-               tests/extensions/memory/test_semantic_search.py tests/extensions/memory/test_nearest.py \
+               tests/extensions/memory/test_semantic_search.py \
                tests/extensions/memory/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
                tests/extensions/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
                tests/interfaces/mcp \
