@@ -24,11 +24,13 @@ from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, KnowledgeIndex
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
 from soma_protocol.relay import cluster_of
+from soma_protocol.words import split_query
 
 HYBRID_TEXT_WEIGHT = 0.5
 QUESTION_WEIGHT = 0.6  # A question repeats a query's words, but states nothing.
 MIN_SHARE_OF_BEST = 0.6  # A match with less of another's rank does not compete with it.
 _MIN_HYBRID_SHARE = 0.9  # The same with semantic search, where rivals must be as close in meaning.
+_MIN_VERSION_OVERLAP = 0.5  # The share of the shorter text's words that two versions both have.
 MAX_SCORE_GAP = 0.1  # An author that is further behind a rival is outranked.
 PROTECTED_PLACES = 3  # The reserved matches are among this many first hits of a search.
 # The surplus of good evidence that proves an author. Among many liars one soon gets a good rating
@@ -230,10 +232,22 @@ def _group_rivals(
     return [places for places in groups.values() if len(places) > 1]
 
 
+def _list_versions(hits: Sequence[SearchHit], places: Sequence[int]) -> list[int]:
+    """Return those of the positions whose texts are mostly the same as that of the first."""
+    words = {place: set(split_query(hits[place].node.text)) for place in places}
+    first = words[places[0]]
+    return [
+        place
+        for place, other in words.items()
+        if len(first & other) >= _MIN_VERSION_OVERLAP * min(len(first), len(other))
+    ]
+
+
 def _order_rivals(hits: Sequence[SearchHit], reader: str, min_share: float) -> list[SearchHit]:
     """Let rivals exchange places, so that outranked ones and an author's older ones follow."""
     ordered = list(hits)
-    for places in _group_rivals(ordered, lambda hit: (hit.words, hit.node.author), min_share):
+    by_author = _group_rivals(ordered, lambda hit: (hit.words, hit.node.author), min_share)
+    for places in (_list_versions(hits, group) for group in by_author):
         rivals = sorted((ordered[place] for place in places), key=_get_age_key)
         for place, hit in zip(places, rivals, strict=True):
             ordered[place] = hit

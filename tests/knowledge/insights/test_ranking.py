@@ -82,6 +82,14 @@ def test_every_fifth_place_goes_to_another_author_despite_a_flood(network: Netwo
     assert {senders[4], senders[9]} == {"ann", "bob"}
 
 
+def test_newer_version_of_a_long_fact_comes_first_although_it_is_longer(network: Network) -> None:
+    """RECALL-101."""
+    details = " ".join(f"host{number}" for number in range(30))
+    old_id = share(network, "ann", f"Staging uses port 5432 on {details}.")
+    new_id = share(network, "ann", f"Since Monday, staging uses port 6543 on {details}.")
+    assert [hit.id for hit in recall(network, "staging port")] == [new_id, old_id]
+
+
 def test_hybrid_score_lets_words_decide_only_between_similar_meanings() -> None:
     words = {1: ["a"], 2: ["a"], 3: []}
     scores = compute_relevance({1: 9.0, 2: 1.0}, words, {1: 0.1, 2: 0.7, 3: 0.75}, ["a"])

@@ -27,8 +27,8 @@ def why(peer: LocalPeer, id: Id) -> Result[InsightExplanation]:
     """Show the evidence for and against an insight.
 
     Its certainty follows from its endorsements, disputes and sources. Each opinion is weighted by
-    its author's reputation (`peer member reputation`). Your own counts fully, and an unknown peer's
-    counts half.
+    this peer's own experience with its author. Your own counts fully, and an unknown peer's counts
+    half.
 
     Raises:
         NotFoundError: No item matches.
