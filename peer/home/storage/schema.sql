@@ -69,6 +69,7 @@ CREATE INDEX item_new ON item (stream_row_id, seq, position, priority) WHERE sta
 -- `peer.home.storage.mail.messages.IN_INBOX_SQL`.
 CREATE INDEX item_unread ON item (row_id) WHERE is_local = 0 AND read_at IS NULL
     AND (audience <> 'all' OR (auto = 0 AND kind IN ('note', 'question', 'alert')));
+CREATE INDEX item_mail_relay ON item (audience, row_id) WHERE kind = 'relay' AND audience <> 'all';
 CREATE INDEX item_reply ON item (thread) WHERE thread <> id;
 CREATE INDEX item_auto ON item (audience, stored_at) WHERE is_local = 1 AND auto = 1;
 CREATE INDEX item_due ON item (due_ms)

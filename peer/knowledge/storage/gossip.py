@@ -119,6 +119,7 @@ class GossipStore(RelayStore):
             "SELECT item.row_id, data, incoming_stream.key FROM item LEFT JOIN incoming_stream"
             " ON incoming_stream.row_id = item.stream_row_id WHERE kind = 'relay'"
             " AND understood = 1 AND item.audience = ? AND item.row_id > ?"
+            " AND item.audience <> 'all'"  # This selects the partial index `item_mail_relay`.
             " ORDER BY item.row_id LIMIT ?",
             recipient,
             after,
