@@ -71,7 +71,8 @@ def test_digest_has_the_mentors_trustworthy_insights_until_a_turn_succeeds(make_
     for _ in range(3):
         wake(team, "newcomer")
     failed, first, later = (briefing.sections["digest"] for briefing in team.briefings["newcomer"])
-    assert failed == first
+    aged = [{**row, "age_s": row["age_s"] + 10} for row in failed["insights"]]
+    assert {**failed, "insights": aged} == first
     assert first["mentor"] == "senior"
     assert {row["id"] for row in first["insights"]} == set(ids[:2])
     decoded = decode_briefing(team.briefings["newcomer"][1].encode()).sections["digest"]
