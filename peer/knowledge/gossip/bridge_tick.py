@@ -11,6 +11,7 @@ that daemon. It only forwards.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from peer.bus.delivery import key_state
 from peer.bus.delivery.pending import deliver_pending
@@ -19,6 +20,7 @@ from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import UnsentMonitor
 from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.forward import forward_knowledge
@@ -47,13 +49,28 @@ def complete_bridge_tick(
         try:
             with open_linked_identity(peer, cluster) as remote:
                 if remote is not None and peer.should_continue():
-                    _sync_linked_identity(_limit_duration(remote, peer), report, tick_linked)
+                    _sync_or_request_tick(remote, peer, report, tick_linked)
         except (HumanNeededError, ShareUnavailableError):
             continue  # That identity's own tick reports a pause, and `peer network show` an outage.
         except SomaError as error:
             report.problems.append(f"cannot sync the link to {cluster}: {error}")
     if peer.should_continue():
         _forward_and_deliver(peer, report)
+
+
+def _sync_or_request_tick(
+    remote: LocalPeer,
+    peer: LocalPeer,
+    report: TickReport,
+    tick_linked: Callable[[LocalPeer], TickReport | None],
+) -> None:
+    """Sync a linked identity, or else ask its service to forward the news when that is possible."""
+    with suppress(ShareUnavailableError):
+        if _sync_linked_identity(_limit_duration(remote, peer), report, tick_linked):
+            return
+    if report.received:  # Otherwise, two busy identities could wake each other forever.
+        with remote.home.transaction(durable=False):
+            remote.home.state.put(state_keys.TICK_REQUESTED_AT, remote.clock.wall_ms())
 
 
 def _limit_duration(remote: LocalPeer, peer: LocalPeer) -> LocalPeer:
@@ -69,28 +86,32 @@ def _limit_duration(remote: LocalPeer, peer: LocalPeer) -> LocalPeer:
 
 def _sync_linked_identity(
     remote: LocalPeer, report: TickReport, tick_linked: Callable[[LocalPeer], TickReport | None]
-) -> None:
-    """Tick a linked identity, or only let it forward if its ticks belong to another program."""
+) -> bool:
+    """Tick a linked identity, or only let it forward if its ticks belong to another program.
+
+    Returns:
+        False if another tick keeps it busy. That tick may already have looked for news.
+    """
     key_state.require_not_paused(remote)
     if not lock.is_held(remote.folder, lock.DAEMON_LOCK):
         linked_report = tick_linked(remote)
         if linked_report is None:
-            return
+            return True
         if linked_report.state != "busy":
             has_other_links = len(get_authorization(remote).linked_clusters) > 1
             if remote.folder and remote.should_continue() and not has_other_links:
                 report.linked[remote.folder] = linked_report
                 health = linked_report.peers  # The identity's home is about to be closed.
                 linked_report.health = lambda: health
-            return
-    # A tick that holds the lock for longer has yet to forward, and will see the same news.
+            return True
     for _ in range(_LOCK_ATTEMPTS):
         with lock.try_acquire_briefly(remote.folder) as acquired:
             if acquired:
                 key_state.detect_clone_in_heartbeat(remote)
                 _forward_and_deliver(remote, TickReport(remote.name, problems=report.problems))
-                return
+                return True
         sleep_ms(_LOCK_RETRY_MS)
+    return False
 
 
 def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:

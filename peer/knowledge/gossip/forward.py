@@ -38,7 +38,7 @@ from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
 from soma_protocol import limits
-from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, UsageError
+from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.messages import KNOWLEDGE_KINDS, Erasure, Insight, Question, Relay
 from soma_protocol.relay import (
     OPINION_KINDS,
@@ -64,7 +64,7 @@ def forward_knowledge(peer: LocalPeer, report: TickReport) -> None:
     for cluster in linked:
         try:
             report.published += _forward_from_cluster(peer, cluster, linked)
-        except (HomeError, ShareUnavailableError, UsageError) as error:
+        except (HomeError, UsageError) as error:  # The linked home or its settings are broken.
             report.problems.append(f"cannot forward items from {cluster}: {error}")
 
 

@@ -30,8 +30,8 @@ class _Agent(NamedTuple):
     scanner: FolderScanner
 
 
-def _is_tick_requested(peer: LocalPeer) -> bool:
-    """Return whether a process has asked for a tick since the agent's last one began."""
+def is_tick_requested(peer: LocalPeer) -> bool:
+    """Return whether a process has asked for a tick since the peer's last one began."""
     state = peer.home.state
     requested_ms = state.get(state_keys.TICK_REQUESTED_AT)
     return state.get(state_keys.TICK_STARTED_AT) < requested_ms <= peer.clock.wall_ms()
@@ -114,7 +114,7 @@ class HostedAgents:
                 feed_heads.append(peer.home.sent.get_feed_head())
                 routines = peer.home[RoutineStore].list_checked()
                 watchers += [(routine.watch, folder) for routine in routines if routine.watch]
-                if is_tick_needed(peer) or _is_tick_requested(peer) or scanner.has_awaited_result():
+                if is_tick_needed(peer) or is_tick_requested(peer) or scanner.has_awaited_result():
                     self._due.add(folder)
         self._poll_watches(watchers)
         if feed_heads != self._feed_heads:

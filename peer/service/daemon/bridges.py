@@ -13,6 +13,7 @@ from peer.home.local_peer import LocalPeer, stat_identity_files
 from peer.home.shared_folder import DeadlineShare, get_extra_time_ms
 from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
+from peer.service.daemon.agents import is_tick_requested
 from peer.service.daemon.alerts import AlertScanner
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.tick.hosted_bridges import open_bridge
@@ -49,7 +50,7 @@ class _BridgeEnd:
             timeout_ms = MAX_SYNC_MS + get_extra_time_ms(self._share)
             deadline_ms = peer.clock.monotonic_ms() + timeout_ms
             peer.raw_share = DeadlineShare(self._share, peer.clock, deadline_ms)
-        if self._scanner.has_new_files() or self.is_due:
+        if self._scanner.has_new_files() or self.is_due or is_tick_requested(peer):
             self.is_due = True  # In case the tick fails.
             self.is_due = run_monitored_tick(peer).state == "busy"
             self._scanner.select_folders()

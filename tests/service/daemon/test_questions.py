@@ -7,10 +7,11 @@ import pytest
 from soma_protocol import limits
 from soma_protocol.messages import Question
 from soma_protocol.page import ALL
+from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.gossip import list_insight_ids, share
 from tests.support.links import make_linked_clusters, read_inbox
-from tests.support.network import Network
+from tests.support.network import Network, fail_always
 
 pytestmark = pytest.mark.costly
 
@@ -55,3 +56,18 @@ def test_bridge_is_woken_once_when_the_level_above_is_overdue() -> None:
     site.tick("core")
     run_bridge(site)
     assert len(LoopHarness(site, "to-eu", cron="0 0 1 7 *").run_for(10 * MINUTE_MS)) == 2
+
+
+def test_question_crosses_after_an_outage_that_only_the_other_identity_has_noticed() -> None:
+    site, region = make_linked_clusters("lab.eu", "eu")
+
+    def ask_during_outage() -> None:
+        site.send("core", ALL, QUESTION)
+        site.tick("core")
+        with region.inject_faults("to-lab", fail_always("unavailable")):
+            site.tick("to-eu")
+
+    upper = LoopHarness(region, "to-lab", cron="0 0 1 7 *")
+    upper.actions = {5_000: ask_during_outage}
+    upper.run_for(MINUTE_MS)
+    assert len(homes.list_nodes(upper.peer, "question")) == 1
