@@ -35,4 +35,4 @@ def update_offer(peer: LocalPeer, *, is_offered: bool) -> None:
             item = compose_item(peer, body, ItemOptions(re=offer_id, thread=offer_id, depth=1))
             peer.home.sent.add([item], ALL, peer.clock.wall_ms())
             ingest_knowledge(peer, item, ALL)
-        peer.home.state.put(state_keys.HAS_OFFER, 1 if is_offered else None)
+        peer.home.state.put_all({state_keys.HAS_OFFER: 1 if is_offered else None})

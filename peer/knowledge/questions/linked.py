@@ -13,8 +13,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
+from soma_protocol.governance.documents import is_below
 from soma_protocol.messages import Research
-from soma_protocol.relay import OFFER_TOPIC, cluster_of, is_below, linked_clusters
+from soma_protocol.relay import OFFER_TOPIC, cluster_of, linked_clusters
 
 SEARCHED = "searched"  # The step of a report on a search that has reached the top.
 PARTIAL = "partial"  # The step of a report on a search that has ended earlier.
