@@ -176,7 +176,9 @@ class _Workload:
                 need = self.needs[address] = random.choice(facts[:start] + facts[end:])
                 at = f"{60 * ASK_HOUR + minute}m"
                 messages.append(OwnerMessage(address, need.question, "note", at))
-        group = partial(AgentGroup, "agent", count=SITE_AGENTS, read_linked=True, export=True)
+        group = partial(
+            AgentGroup, "agent", count=SITE_AGENTS, every="never", read_linked=True, export=True
+        )
         self.scenario = Scenario(
             duration=f"{SAMPLES}h",
             heartbeat=f"{HEARTBEAT_HOURS}h",
