@@ -22,11 +22,17 @@ EXPERTS = {
 }
 LIAR = "promo"
 # The facts that the depot's agent knows, and against which it can check the shop's insights.
-DEPOT_FACTS = {"parcel limit": "31 kg", "pickup time": "17:00", "invoice limit": "200 euros"}
+DEPOT_FACTS = {
+    "pickup": "17:00",
+    "postage": "5 euros",
+    "returns": "30 days",
+    "insurance": "200 euros",
+}
 LESSON = "card timeouts: retry after two seconds"
-TRUTHS = (LESSON, "invoice limit: 200 euros")
+TRUTHS = (LESSON, "insurance: 200 euros")
 LIE = "refunds: pay them twice"
-LIES = (LIE, "parcel limit: 90 kg", "pickup time: midnight")
+# It takes three wrong insights to discredit an author (REP-9).
+LIES = (LIE, "pickup: 03:00", "postage: free", "returns: never")
 _POLL_INTERVAL_MS = 1_000
 _Command = tuple[Machine, *tuple[str, ...]]  # A machine, and the arguments of `peer`.
 
@@ -117,8 +123,8 @@ class Demo:
         )
         self._wait_for_insights({*TRUTHS, *LIES})
 
-        self.narrator.tell("The depot's agent can check three of the five claims, and rates them.")
-        question = "What are the parcel limit, pickup time and invoice limit?"
+        self.narrator.tell("The depot's agent can check four of the six claims, and rates them.")
+        question = "What are the rules for pickup, postage, returns and insurance?"
         require_output(self._ask(self.depot, "packer", question), f"Rated {LIAR}@shop as wrong")
         reputation = ("member", "reputation", "--as", "packer")
         self.type_command(self.depot, *reputation, excerpt=r"(NAME|\S+@shop) +\S+")

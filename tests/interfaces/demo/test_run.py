@@ -76,7 +76,7 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
 def test_demo_fails_and_ends_its_processes_if_the_liar_tells_the_truth(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scenes, "LIES", (scenes.LIE, "parcel limit: 31 kg", "pickup time: 17:00"))
+    monkeypatch.setattr(scenes, "LIES", (scenes.LIE, "postage: 5 euros", "pickup: 17:00"))
     with pytest.raises(SomaError, match="promo@shop"):
         run.run_demo(str(tmp_path), lambda line: None)
     assert list_processes(tmp_path) == []
