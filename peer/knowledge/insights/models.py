@@ -36,7 +36,7 @@ class KnowledgeItem(JsonModel):
         support: The number of peers that endorse it.
         disputes: The number of peers that dispute it.
         outdated: The number of those that only call it outdated.
-        trust: The local trust in the author, from 0 to 1.
+        trust: The author's weight in `certainty`, from 0 to 1, by this peer's own experience.
         private: Whether it arrived as a direct message.
         via: The bridges that forwarded it from another cluster.
         unverified: Whether it was forwarded, and its key is not in the roster of its author's

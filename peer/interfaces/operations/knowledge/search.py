@@ -44,7 +44,7 @@ def recall(
 
     Not every word of QUERY has to match. Hits are ranked by their words and their authors'
     reputation, and outdated ones come last. A hit's certainty runs from 0 to 1. It combines the
-    author's confidence, endorsements and disputes, each weighted by the peer's local reputation.
+    author's confidence, endorsements and disputes, as `peer knowledge show` explains.
 
     You also find the summaries of this machine's agents. An agent also finds its own mail, actions
     and Markdown files, and so do you with --as AGENT.

@@ -57,10 +57,10 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
             else ""
         )
         note = f": {text}" if text else ""
-        trust = output.dim(f"(trust {opinion['trust']:.2f})")
+        weight = output.dim(f"(weight {opinion['trust']:.2f})")
         yield (
             f"  {signed_weight:<8} {output.sanitize_line(opinion['from'])} "
-            f"{OPINION_LABELS[opinion['link']]}{note}  {trust}"
+            f"{OPINION_LABELS[opinion['link']]}{note}  {weight}"
         )
     yield from _format_omitted(explanation, "opinions")
     for row in explanation.sources:
