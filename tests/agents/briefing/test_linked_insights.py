@@ -192,3 +192,16 @@ def test_proven_linked_author_does_not_hide_an_unrated_teammate() -> None:
     ids = [linked_id]
     team.take_turn("ben", "Hello", lambda turn: ids.append(turn.share(FACT)))
     assert [hit.node.id for hit in rank_insights(team.lab.peers["ada"], QUESTION)] == ids
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("authors", [("pia", "quin"), ("quin", "pia")])
+def test_better_of_two_proven_authors_leads_in_either_order(authors: tuple[str, str]) -> None:
+    """RECALL-100. The scores are too close for one insight to hide the other."""
+    team = LinkedTeam(*authors)
+    team.publish("pia", "The kiln is blue.", "The press is loud.")
+    team.publish("quin", "The crane is tall.")
+    team.brief(verdict="helped")
+    ids = {name: team.publish(name, *list_lies(1, number)) for number, name in enumerate(authors)}
+    for rows in (team.brief("ada", QUESTION), team.search()):
+        assert [row["id"] for row in rows] == [ids["pia"], ids["quin"]]

@@ -92,10 +92,11 @@ class Hierarchy:
         """Add a machine with a bridge to the cluster's parent, and with an agent at a site."""
         machine = self.machines[name] = Account(self._base / name, self._cleanup)
         parent = cluster.partition(".")[2]
-        here, above = ("--network", self.get_url(cluster)), ("--network", self.get_url(parent))
-        invitation = self.steward("member", "invite", f"{name}-host", "--mine", *here, "--json")
-        machine("join", here[1], "--code", invitation.json["code"], "--every", "never")
-        self.steward("tick", *here)
+        below = ("--network", self.get_url(cluster))
+        above = ("--network", self.get_url(parent))
+        invitation = self.steward("member", "invite", f"{name}-host", "--mine", *below, "--json")
+        machine("join", below[1], "--code", invitation.json["code"], "--every", "never")
+        self.steward("tick", *below)
         machine("tick")
         if name in SITES:
             options = ("--python", "agent.py:turn", "--export", "--read-linked")
@@ -103,14 +104,14 @@ class Hierarchy:
             answering = ("--answer-linked", "50", "--answer-unconfined")
             add_agent(machine, "clerk", *options, *answering, agent_py=script)
             command = machine("agent", "add", "clerk", "--yes", "--json").json["admit_command"]
-            self.steward(*shlex.split(command)[1:], *here)
+            self.steward(*shlex.split(command)[1:], *below)
             (machine.directory / "events").touch()
         codes = (
-            *invite_bridge(self.steward, parent, *here),
+            *invite_bridge(self.steward, parent, *below),
             *invite_bridge(self.steward, cluster, *above),
         )
         machine("network", "link", "add", above[1], *codes)
-        for network in (here, above):
+        for network in (below, above):
             self.steward("tick", *network)
         return machine
 
