@@ -25,6 +25,7 @@ from peer.home.schedule import parse_optional_schedule, parse_schedule
 from peer.home.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.governance.documents import is_below
 
 START_MS = 1_767_571_200_000  # Monday, 5 January 2026, 00:00 UTC.
 DEFAULT_CLUSTER = "main"
@@ -296,7 +297,7 @@ class Layout:
             self.check_cluster(target)
             return [target]
         _require(region in self._regions, f"no cluster is below {region!r}", "give it a `fan_out`")
-        below = [name for name in self.clusters if name.endswith(f".{region}")]
+        below = [name for name in self.clusters if is_below(name, region)]
         return [name for name in below if name not in self._regions]
 
     def find_agents(self, target: str) -> list[tuple[AgentGroup, str]]:

@@ -9,7 +9,7 @@ import pytest
 from peer.knowledge.insights import feedback
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
-from peer.knowledge.insights.relevance import Scope, find_relevant_insights
+from peer.knowledge.insights.relevance import Scope, match_insights
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.storage import index as knowledge_index
 from soma_protocol.messages import Body, Dispute, Insight, Question
@@ -47,7 +47,7 @@ def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
     subject_id = publish(network, "ben", Insight(text=FACT))
     correction = publish(network, "cy", Insight(text="It is 6543 now.", supersedes=(subject_id,)))
     publish(network, "eve", Dispute(reason="no"), re=correction)
-    [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
+    [insight] = match_insights(network.peers["ann"], QUESTION, Scope()).select_background()
     assert insight.correction is not None
     assert insight.correction.id == correction
 
@@ -58,7 +58,7 @@ def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: N
     subject_id = publish(network, "ben", Insight(text=FACT))
     bait = publish(network, "eve", Insight(text="Lunch is at nine.", supersedes=(subject_id,)))
     publish(network, "cy", Insight(text="Lunch is at noon.", supersedes=(bait,)))
-    [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
+    [insight] = match_insights(network.peers["ann"], QUESTION, Scope()).select_background()
     assert insight.correction is None
 
 

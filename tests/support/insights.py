@@ -11,7 +11,7 @@ from peer.bus.mail.publication import queue_publication
 from peer.bus.mail.send import send_items
 from peer.home.caller import Caller
 from peer.knowledge.insights.feedback import record_feedback
-from peer.knowledge.insights.relevance import RelevantInsight, Scope, find_relevant_insights
+from peer.knowledge.insights.relevance import RelevantInsight, Scope, match_insights
 from soma_protocol.governance.documents import OWNER_ROLE
 from soma_protocol.messages import Body, Insight, Restriction, Sharing
 from tests.support.harness.templates import reuse_network
@@ -62,7 +62,7 @@ def publish_all(network: Network, author: str, *bodies: Body, **options: Any) ->
 
 
 def find_for_ann(network: Network, prompt: str = PROMPT) -> list[RelevantInsight]:
-    return find_relevant_insights(network.peers["ann"], prompt, Scope())
+    return match_insights(network.peers["ann"], prompt, Scope()).select_background()[:1]
 
 
 def discredit(network: Network, name: str) -> None:

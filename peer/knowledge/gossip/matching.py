@@ -33,7 +33,7 @@ from soma_protocol.reputation import RANK_OFFSET
 from soma_protocol.words import split_query
 
 
-class Matches(NamedTuple):
+class RegionMatches(NamedTuple):
     """The result of a search for one question.
 
     Attributes:
@@ -50,12 +50,14 @@ def find_matches(
     link: Link,
     question: KnowledgeNode,
     keep: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]],
-) -> Matches:
+) -> RegionMatches:
     """Search the source cluster for a question, among the insights that `keep` returns."""
     hits = rank_insights(link.remote, question.text, keep=keep, limit=limits.question_matches_max)
     nodes = [hit.node for hit in hits]
     offers = find_offers(link.remote, [node.author for node in nodes]).values()
-    return Matches(nodes + (keep(offers) if offers else []), _weigh_words(link, question, hits))
+    return RegionMatches(
+        nodes + (keep(offers) if offers else []), _weigh_words(link, question, hits)
+    )
 
 
 def _weigh_words(link: Link, question: KnowledgeNode, matches: list[SearchHit]) -> dict[str, float]:

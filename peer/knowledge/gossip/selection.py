@@ -105,7 +105,7 @@ class Selection:
         corrections: The authors' quotas for corrections.
         free_count: The number of chosen items that are not charged to the budget.
         reports: The reports on the questions whose search has ended.
-        question_words: The new `Matches.weights` of questions, by row id in the destination.
+        question_words: The new `RegionMatches.weights` of questions, by row id in the destination.
         visits: The number of clusters that each question may reach over this link, by id.
         due: The queue entries that were considered, by item id.
         chosen: The items to forward by id, best first.

@@ -1,7 +1,7 @@
 """Select the insights that are relevant to a question or a prompt.
 
-`find_relevant_insights` serves automatic answers and `peer knowledge ask`, for which no result is
-better than a doubtful one. Turns use `peer.knowledge.insights.search`. Its steps are, in order:
+Briefings and searches use `peer.knowledge.insights.ranking`. `match_insights` serves automatic
+answers and the prompts of sessions and tasks, where a doubtful result is worse than none:
 
 1. Full-text search, and semantic search if an extension offers it, propose current and unmuted
    insights within the scope.
@@ -152,6 +152,11 @@ class TextMatches:
     query_words: int = 0
     corpus_size: int = 0
 
+    def select_answer(self) -> RelevantInsight | None:
+        """Return the insight that clearly answers the text, if there is one."""
+        position = gate.select_answer(self.candidates)
+        return None if position is None else self.insights[position]
+
     def select_background(self) -> list[RelevantInsight]:
         """Return the insights that are about the text's subject, best first."""
         positions = gate.select_background(self.candidates, self.query_words, self.corpus_size)
@@ -163,18 +168,17 @@ def build_scope(peer: LocalPeer, repository: str | None) -> Scope:
     return Scope(repository, list_own_squads(peer))
 
 
-def find_relevant_insights(
+def match_insights(
     peer: LocalPeer,
     text: str,
     scope: Scope,
     *,
     readers: Collection[str] = (),
     topics: Sequence[str] = (),
-    limit: int = 1,
-    as_answer: bool = False,
     semantic: bool = True,
-) -> list[RelevantInsight]:
-    """Return the insights that are relevant to a text, best first. Usually there are none.
+    select_wanted: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]] = list,
+) -> TextMatches:
+    """Return the usable insights that resemble a text, from which the gate then selects.
 
     Args:
         peer: The peer whose knowledge and trust are used.
@@ -182,29 +186,9 @@ def find_relevant_insights(
         scope: The repository and squads whose insights apply.
         readers: The full addresses of the other peers that will see the result.
         topics: Topics that favour an insight among relevant ones. They never make it relevant.
-        limit: The maximum number of results.
-        as_answer: Whether an insight must answer the text, rather than be useful background. There
-            is at most one answer.
         semantic: Whether to compare meanings too, if an extension can.
+        select_wanted: Returns those of some items that may be among the results.
     """
-    matches = match_insights(peer, text, scope, readers=readers, topics=topics, semantic=semantic)
-    if as_answer:
-        answer = gate.select_answer(matches.candidates)
-        return [] if answer is None else [matches.insights[answer]]
-    return matches.select_background()[:limit]
-
-
-def match_insights(
-    peer: LocalPeer,
-    text: str,
-    scope: Scope,
-    *,
-    readers: Collection[str],
-    topics: Sequence[str],
-    semantic: bool,
-    select_wanted: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]] = list,
-) -> TextMatches:
-    """Search as `find_relevant_insights` does, without the gate and without unwanted items."""
     if not peer.home[KnowledgeIndex].count_insights() or not split_words(text):
         return TextMatches()
     search = _WordSearch(peer, text, scope, _list_backers(peer))

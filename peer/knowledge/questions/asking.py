@@ -23,7 +23,7 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import truncate
 from peer.knowledge.handlers import MAX_INSIGHT_CHARS, quote_insight
 from peer.knowledge.insights.scope import check_own_squad
-from peer.knowledge.questions.findings import CLOSE_COVERAGE, Matches, reaches_links
+from peer.knowledge.questions.findings import CLOSE_COVERAGE, QuestionMatches, reaches_links
 from peer.knowledge.questions.linked import list_upward_bridges
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.questions.routing import resolve_responders, select_researcher
@@ -102,7 +102,7 @@ def _is_team_first(peer: LocalPeer, question: Question) -> bool:
     is_agent = is_agent_home(peer.home)
     if not reaches_links(peer, question) or (peer.caller.is_agent and not is_agent):
         return True
-    matches = Matches(peer, question.text)
+    matches = QuestionMatches(peer, question.text)
     if matches.is_best_linked and (is_agent or matches.expert):
         return False
     is_known_in_team = matches.coverage >= CLOSE_COVERAGE and not matches.is_best_linked

@@ -58,7 +58,7 @@ def has_left_cluster(peer: LocalPeer, node: KnowledgeNode) -> bool:
     )
 
 
-class Matches:
+class QuestionMatches:
     """The insights in a home that match a question, which are ranked on first use."""
 
     def __init__(self, peer: LocalPeer, text: str) -> None:
@@ -76,7 +76,7 @@ class Matches:
 
     @property
     def linked(self) -> list[KnowledgeNode]:
-        """Those of other clusters."""
+        """The best matches whose authors are in other clusters."""
         return [node for node in self.nodes if is_external(self._peer, node.author)]
 
     @property
@@ -96,7 +96,9 @@ class Matches:
     def expert(self) -> str | None:
         """The full address of the best match's author among those who offer to answer."""
         authors = find_offers(self._peer, [node.author for node in self.linked])
-        return next((each for each in authors if admits_linked_author(self._peer, each)), None)
+        return next(
+            (author for author in authors if admits_linked_author(self._peer, author)), None
+        )
 
 
 def find_referral(

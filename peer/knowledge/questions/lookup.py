@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_insight_age
-from peer.knowledge.insights.relevance import Scope, find_relevant_insights
+from peer.knowledge.insights.relevance import Scope, match_insights
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question
@@ -34,12 +34,10 @@ def find_answering_insight(
     scope = Scope(
         question.repository, set.intersection(*squads), any_repository=question.repository is None
     )
-    insights = find_relevant_insights(
-        peer, question.text, scope, readers=readers, topics=question.topics, as_answer=True
-    )
-    if not insights:
+    matches = match_insights(peer, question.text, scope, readers=readers, topics=question.topics)
+    if (answer := matches.select_answer()) is None:
         return None
-    insight = insights[0].correction or insights[0]
+    insight = answer.correction or answer
     if insight.belief.opinion.certainty < MIN_ANSWER_CERTAINTY:
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:

@@ -21,7 +21,7 @@ from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.knowledge.questions.asking import store_findings
-from peer.knowledge.questions.findings import CLOSE_COVERAGE, Matches, find_referral
+from peer.knowledge.questions.findings import CLOSE_COVERAGE, QuestionMatches, find_referral
 from peer.knowledge.questions.history import MAX_ASSIGNMENTS, QuestionHistory, is_awaiting_research
 from peer.knowledge.questions.linked import SEARCHED, find_search_report, list_upward_bridges
 from peer.knowledge.questions.routing import select_researcher
@@ -31,7 +31,10 @@ from soma_protocol.page import ALL
 
 MAX_TEAMMATES_AFTER_SEARCH = 2
 MAX_REFERRED_CHARS = 4_000  # A longer question may not fit into a message to another cluster.
-_FIRST, _REPORT, _ANSWER, _CLOSE_MATCH = "first", "report", "answer", "close"
+_FIRST = "first"
+_REPORT = "report"
+_ANSWER = "answer"
+_CLOSE_MATCH = "close"
 
 
 class LinkedFollowUp:
@@ -54,7 +57,7 @@ class LinkedFollowUp:
         self._report = find_search_report(peer, question.id)
         self._referral, self._reply = find_referral(peer, question.id)
         self._has_answer = self._reply is not None and self._reply.kind == Answer.kind
-        self._matches = Matches(peer, question.body.text)
+        self._matches = QuestionMatches(peer, question.body.text)
         self.wait_ms = 0
 
     def is_needed(self) -> bool:

@@ -413,7 +413,9 @@ def _erase_relays_of_replaced_bridges(peer: LocalPeer) -> None:
     pairs = peer.home.erasures.list_vertical_bridges(peer.identity.cluster)
     if not pairs or (roster := get_authorization(peer).roster) is None:
         return
-    roles = {(each.name, role) for each in roster.members if each.active for role in each.roles}
+    roles = {
+        (member.name, role) for member in roster.members if member.active for role in member.roles
+    }
     for bridge, source in pairs:
         role = LINK_ROLE_PREFIX + source
         if (peer.short_name(bridge), role) not in roles and any(role == held for _, held in roles):

@@ -14,8 +14,8 @@ from peer.knowledge.insights.matching import Match
 from peer.knowledge.insights.relevance import (
     RelevantInsight,
     Scope,
-    find_relevant_insights,
     list_best_supported_insights,
+    match_insights,
 )
 from soma_protocol.messages import Body, Dispute, Endorsement, Insight, Question, Retraction
 from soma_protocol.page import ALL
@@ -49,10 +49,17 @@ def share(network: Network, author: str, text: str, **fields: Any) -> str:
 
 
 def find(
-    network: Network, text: str, scope: Scope | None = None, **options: Any
+    network: Network,
+    text: str,
+    scope: Scope | None = None,
+    *,
+    as_answer: bool = False,
+    **options: Any,
 ) -> list[RelevantInsight]:
-    peer = network.peers["core"]
-    return find_relevant_insights(peer, text, scope or Scope(), limit=3, **options)
+    matches = match_insights(network.peers["core"], text, scope or Scope(), **options)
+    if as_answer:
+        return [answer] if (answer := matches.select_answer()) else []
+    return matches.select_background()[:3]
 
 
 def find_texts(
