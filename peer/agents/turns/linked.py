@@ -89,7 +89,7 @@ def _has_place(peer: LocalPeer, cluster: str) -> bool:
     if 2 * taken.count(cluster) < limit:
         return True
     first_day = peer.home.state.age_days - limits.question_open_days
-    questions = peer.home.nodes.list_questions(first_day, _SCANNED_QUESTIONS, "")
+    questions = peer.home.nodes.list_questions(first_day, _SCANNED_QUESTIONS, None)
     askers = {cluster_of(node.author) for node in questions}
     return len(list_linked_clusters(peer)) <= 1 and askers <= {cluster, peer.identity.cluster}
 

@@ -26,7 +26,7 @@ from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.agent_machines import ADD, create_laptop
 from tests.support.gossip import share
-from tests.support.links import make_linked_clusters, read_inbox, run_all_rounds
+from tests.support.links import make_linked_clusters, publish_forgery, read_inbox, run_all_rounds
 
 pytestmark = pytest.mark.costly
 
@@ -254,3 +254,11 @@ def test_each_runner_without_a_sandbox_needs_its_own_confirmation(
     laptop.add_agent("ada", "--answer-linked", "3", code=6)
     laptop.env["PEER_AGENT"] = "ada@lab"
     laptop.add_agent("ada", "--answer-linked", "3", "--answer-unconfined", code=6)
+
+
+def test_cluster_gets_half_of_the_turns_if_another_asks_over_the_same_link(expert: Expert) -> None:
+    """CAUSE-140."""
+    bridge = expert.lab.peers["to-plant"]
+    publish_forgery(bridge, "core@dock", Question(text="Zero?"), ("to-dock@plant",))
+    expert.sync()
+    assert expert.ask("One?", "Two?") == 1
