@@ -16,6 +16,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.insights import relevance
+from peer.knowledge.insights.candidates import MAX_SHOWN_CHARS
 from peer.knowledge.insights.ranking import merge_equal_texts, normalise_text, rank_hits
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input
@@ -26,7 +27,6 @@ from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10
 MAX_NEW_LINKED = 3  # Linked insights that match no subject.
-_MAX_TEXT_CHARS = 800
 _ORIGIN_BYTES = 40  # The share of the id and the author in an insight's line.
 _SCANNED_INSIGHTS = 200
 
@@ -47,7 +47,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     rows = []
     free_bytes = MAX_INSIGHT_BYTES
     for node in sorted(nodes, key=lambda node: node.id not in finder.best_team_ids):
-        text = one_line(node.text, _MAX_TEXT_CHARS)
+        text = one_line(node.text, MAX_SHOWN_CHARS)
         if len(text.encode()) <= free_bytes:
             free_bytes -= len(text.encode()) + _ORIGIN_BYTES
             author = node.format_author(peer.short_name(node.author))

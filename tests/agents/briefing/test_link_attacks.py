@@ -178,3 +178,26 @@ def test_agent_that_is_talked_into_ratings_promotes_any_number_of_authors() -> N
     team.take_turn("ada", "Hello", obey)
     rows = team.brief("ben", QUESTION)
     assert [row["score"] > 0.5 for row in rows] == [True] * len(lies)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("place", ["topics", "evidence", "tail"])
+def test_words_that_no_reader_sees_displace_no_linked_fact(place: str) -> None:
+    """RECALL-103. The visible texts are true, so that no rating would ever stop their author."""
+    team = LinkedTeam("pia", "quin")
+    team.publish("quin", "The crane is tall.")
+    team.brief(verdict="helped")
+    fact_id = team.publish("pia", FACT)
+    decoys = [
+        Insight(
+            text=f"Gate {number} is blue." + f" {'.' * 800} {QUESTION}" * (place == "tail"),
+            topics=("kalomi", "valve", "stick") * (place == "topics"),
+            evidence=(QUESTION,) * (place == "evidence"),
+        )
+        for number in range(15)
+    ]
+    team.publish("quin", *decoys)
+    assert fact_id in [row["id"] for row in team.brief("ada", QUESTION)[:2]]
+    best, *others = team.search()
+    assert best["id"] == fact_id
+    assert others
