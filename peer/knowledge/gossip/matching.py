@@ -7,12 +7,12 @@ again, however many are open.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from peer.home.storage.nodes import KnowledgeNode, extract_index_text
 from peer.knowledge.gossip.link import Link
-from peer.knowledge.insights.beliefs import SearchHit
+from peer.knowledge.insights.beliefs import SearchHit, VisibilityFilter
 from peer.knowledge.insights.candidates import compute_rarity, compute_saturation
 from peer.knowledge.insights.ranking import MIN_SHARE_OF_BEST
 from peer.knowledge.insights.relevance import shorten_query
@@ -29,8 +29,11 @@ from peer.knowledge.storage.index import KnowledgeIndex
 from peer.knowledge.storage.tokenizer import stem_words
 from soma_protocol import DAY_MS, limits
 from soma_protocol.messages import Insight, Item, Research
+from soma_protocol.relay import cluster_of
 from soma_protocol.reputation import RANK_OFFSET
 from soma_protocol.words import split_query
+
+_MIN_ALTERNATIVE_SHARE = 1 / 3  # Of the question's words in the best match.
 
 
 class RegionMatches(NamedTuple):
@@ -46,22 +49,61 @@ class RegionMatches(NamedTuple):
     weights: dict[str, float]
 
 
-def find_matches(
-    link: Link,
-    question: KnowledgeNode,
-    keep: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]],
-) -> RegionMatches:
+def find_matches(link: Link, question: KnowledgeNode, keep: VisibilityFilter) -> RegionMatches:
     """Search the source cluster for a question, among the insights that `keep` returns."""
     hits = rank_insights(link.remote, question.text, keep=keep, limit=limits.question_matches_max)
+    free_share = MIN_SHARE_OF_BEST if len(hits) < limits.question_matches_max else 1
+    if _is_dominated(question, hits):
+        free_share = _MIN_ALTERNATIVE_SHARE
+        if alternative := _find_alternative(link, question, keep, hits):
+            hits = [*hits[: limits.question_matches_max - 1], alternative]
     nodes = [hit.node for hit in hits]
     offers = find_offers(link.remote, [node.author for node in nodes]).values()
-    return RegionMatches(
-        nodes + (keep(offers) if offers else []), _weigh_words(link, question, hits)
+    weights = _weigh_words(link, question, hits, free_share)
+    return RegionMatches(nodes + (keep(offers) if offers else []), weights)
+
+
+def _is_dominated(question: KnowledgeNode, hits: list[SearchHit]) -> bool:
+    """Return whether one cluster has all matches, and fills the places or repeats the question."""
+    return len({cluster_of(hit.node.author) for hit in hits}) == 1 and (
+        len(hits) == limits.question_matches_max
+        or {*hits[0].words}.issuperset(split_query(shorten_query(question.text)))
     )
 
 
-def _weigh_words(link: Link, question: KnowledgeNode, matches: list[SearchHit]) -> dict[str, float]:
-    """Weigh a question's stems by their inverse document frequency, relative to its matches."""
+def _find_alternative(
+    link: Link, question: KnowledgeNode, keep: VisibilityFilter, hits: list[SearchHit]
+) -> SearchHit | None:
+    """Return the best match of another cluster, or else of a second author (LINK-125).
+
+    Agents' ratings stay in their cluster, so a bridge never learns that a match was stuffed.
+    """
+    best = hits[0]
+    min_words = max(2, _MIN_ALTERNATIVE_SHARE * len(best.words))
+
+    def search_without(excluded: str) -> SearchHit | None:
+        def keep_others(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+            return keep(
+                node for node in nodes if excluded not in (node.author, cluster_of(node.author))
+            )
+
+        others = rank_insights(link.remote, question.text, keep=keep_others)
+        return next((hit for hit in others if len(hit.words) >= min_words), None)
+
+    if len(best.words) < min_words:
+        return None
+    alternative = search_without(cluster_of(best.node.author))
+    has_one_author = all(hit.node.author == best.node.author for hit in hits)
+    return alternative or (search_without(best.node.author) if has_one_author else None)
+
+
+def _weigh_words(
+    link: Link, question: KnowledgeNode, matches: list[SearchHit], free_share: float
+) -> dict[str, float]:
+    """Weigh a question's stems by their inverse document frequency, relative to its matches.
+
+    A new insight can take a place with the last match's rank, or `free_share` of the first one's.
+    """
     index = link.remote.home[KnowledgeIndex]
     index.update()
     stems = stem_words(split_query(shorten_query(question.text)))
@@ -77,8 +119,7 @@ def _weigh_words(link: Link, question: KnowledgeNode, matches: list[SearchHit]) 
         * hit.reputation.rank_factor
         for hit in matches
     ]
-    if len(matches) < limits.question_matches_max:
-        ranks.append(MIN_SHARE_OF_BEST * max(ranks, default=0))  # This takes a free place.
+    ranks.append(free_share * max(ranks, default=0))
     required = min(ranks) / (RANK_OFFSET + 1)  # For a short text by a perfect author.
     relative = {stem: weight / (required or weight) for stem, weight in weights.items()}
     return relative | {hit.node.id: 1.0 for hit in matches}

@@ -43,6 +43,7 @@ from peer.trust.governance.muting import list_muted
 from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.policy import Action, allows
 from soma_protocol import DAY_MS
+from soma_protocol.governance.documents import is_below, is_in_scope
 from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Item, Question, Retraction
 from soma_protocol.relay import (
@@ -242,9 +243,22 @@ class Selection:
                 cluster_of(node.author) == self._peer.identity.cluster
                 or (self._link.is_from_ancestor(node) and self._is_known(node.id))
                 or self._authors.is_unverified(node.id, node.author)
-                or self._appraiser.should_hold(node, edges[node.id], bridges[node.id])
+                or self._should_hold(node, edges[node.id], bridges[node.id])
             )
         return [node for node in nodes if self._is_matchable[node.id]]
+
+    def _should_hold(
+        self, node: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
+    ) -> bool:
+        """Appraise an item. In a hierarchy, one site must not withhold it from all the others."""
+        if self._link.is_vertical:
+            edges = [edge for edge in edges if self._may_judge(edge.author, node.author)]
+        return self._appraiser.should_hold(node, edges, bridges)
+
+    def _may_judge(self, critic: str, author: str) -> bool:
+        """Return whether a critic's cluster is, or lies above, the author's or the source."""
+        region = cluster_of(critic)
+        return is_in_scope(author, region) or is_in_scope(self._remote.address, region)
 
     def _choose_matches(self, question: KnowledgeNode) -> None:
         """Choose the best insights for a question from below, and report when its search ends."""
@@ -284,7 +298,7 @@ class Selection:
             self._is_obsolete(node, edges) or not self._is_on_route(node)
         ):
             return None
-        if not (follows and is_revision) and self._appraiser.should_hold(node, edges, bridges):
+        if not (follows and is_revision) and self._should_hold(node, edges, bridges):
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
         if follows and self._try_choose_free(node):
@@ -306,7 +320,8 @@ class Selection:
     def _is_on_route(self, node: KnowledgeNode) -> bool:
         """Return whether an item goes this way although no copy or search calls for it."""
         if self._link.is_downward and node.kind != Answer.kind:
-            return node.kind == Insight.kind and self._link.is_from_ancestor(node)
+            is_for_all = node.kind == Insight.kind and self._link.is_from_ancestor(node)
+            return is_for_all and not self._has_come_up(node)
         if node.kind == Question.kind:
             self.visits[node.id] = self._link.allot_visits(node)
             return self.visits[node.id] > 0
@@ -317,6 +332,11 @@ class Selection:
         sources = home[GossipStore].get_source_clusters([question.id]).get(question.id, ())
         return self._peer.identity.cluster in (cluster_of(question.author), *sources)
 
+    def _has_come_up(self, node: KnowledgeNode) -> bool:
+        """Return whether an item has reached the source only from clusters below it."""
+        sources = self._remote.home[GossipStore].get_source_clusters([node.id]).get(node.id, ())
+        return bool(sources) and all(is_below(source, self._link.source) for source in sources)
+
     def _list_corrected_authors(self, node: KnowledgeNode) -> list[str]:
         """Return the authors of the insights in the destination that an item supersedes."""
         earlier = self._peer.home.nodes.get_many(list_superseded_ids(node)).values()
@@ -324,9 +344,13 @@ class Selection:
 
     def _follows_copy(self, node: KnowledgeNode) -> bool:
         """Return whether an insight is a person's correction of a copy, or replaces a lost copy."""
+        is_correction = (
+            any(self._may_judge(node.author, each) for each in self._list_corrected_authors(node))
+            and node.item.head.is_by_user
+            and not self._authors.is_unverified(node.id, node.author)
+        )
         return node.kind == Insight.kind and bool(
-            (self._list_corrected_authors(node) and node.item.head.is_by_user)
-            or self._peer.home[GossipStore].filter_seen([node.id])
+            is_correction or self._peer.home[GossipStore].filter_seen([node.id])
         )
 
     def _try_choose_free(self, node: KnowledgeNode) -> bool:

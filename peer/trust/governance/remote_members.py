@@ -296,12 +296,24 @@ def _should_store_chain(
     stored = _load_proofs(peer.home, cluster)
     if local_roster is None:
         return False
+    if _is_claimed_from_below(peer, cluster, canonical.decode(proofs[0])["cluster"]):
+        return False
     if not stored:
         return (
             bool(local_roster.get_linked_root(cluster))
             or len(peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER)) < MAX_REMOTE_CLUSTERS
         )
     return can_replace_chain(proofs, stored, local_roster, peer.clock.wall_ms(), latest_roster_ms)
+
+
+def _is_claimed_from_below(peer: LocalPeer, cluster: str, voucher: str) -> bool:
+    """Return whether a lower cluster vouches for a name in another branch of its hierarchy.
+
+    The first chain fixes a name's root, so it could otherwise shut the real one out (LINK-127).
+    """
+    is_same_hierarchy = cluster.rpartition(".")[2] == voucher.rpartition(".")[2]
+    is_own_branch = cluster == voucher or is_below(cluster, voucher)
+    return is_below(voucher, peer.identity.cluster) and is_same_hierarchy and not is_own_branch
 
 
 def publish_remote_rosters(

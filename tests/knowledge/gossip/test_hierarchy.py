@@ -245,3 +245,70 @@ def test_matches_beyond_the_budget_are_reported_and_come_later() -> None:
     assert not holds(dock, fact)
     run_all_rounds(networks, 3, hours=12)
     assert holds(dock, fact)
+
+
+@pytest.mark.parametrize(("count", "site"), [(1, 3), (20, 3), (3, 0)])
+def test_stuffer_leaves_a_place_for_the_truth(tree: list[Network], count: int, site: int) -> None:
+    """LINK-125. The truth comes last, from another cluster or from the stuffer's own."""
+    question = "How many degrees does the big old northern kiln reach?"
+    yard = Network(("ada", "core"), cluster="yard.eu.top", seed=9)
+    yard.clock = tree[0].clock
+    add_bridge(tree[3], yard)
+    networks = [*tree[:3], yard, *tree[3:]]
+    for number in range(count):
+        author = "ada" if site and number % 2 else "core"
+        share(networks[site], f"{question} {number}.", author)
+    ask(tree[-1], question)
+    settle(networks)
+    fact = share(tree[0], FACT)
+    settle(networks)
+    assert holds(tree[-1], fact)
+
+
+@pytest.mark.parametrize(("critic", "arrives"), [(0, False), (1, False), (3, True)])
+def test_third_site_cannot_withhold_a_match(critic: int, *, arrives: bool) -> None:
+    """LINK-126. The author's own cluster and the region can."""
+    mill, top, dock = make_linked_clusters("mill.top", "top", "dock.top")
+    yard = Network(("core",), cluster="yard.top", seed=9)
+    yard.clock = top.clock
+    add_bridge(top, yard)
+    networks = [mill, top, dock, yard]
+    fact = copy_fact([mill, top, yard])
+    networks[critic].send("core", ALL, Dispute(reason="no"), re=fact)
+    settle(networks)
+    ask(dock)
+    settle(networks)
+    assert holds(dock, fact) == arrives
+
+
+def test_site_cannot_push_insights_into_another_as_corrections() -> None:
+    """LINK-126."""
+    mill, top, dock = networks = make_linked_clusters("mill.top", "top", "dock.top")
+    notice = share(top, FACT)
+    settle(networks)
+    share(mill, "Buy from us.", "core", supersedes=(notice,))
+    settle(networks)
+    assert list_insight_ids(dock) == {notice}
+
+
+def test_site_cannot_push_insights_into_another_in_the_name_of_an_ancestor() -> None:
+    """LINK-126."""
+    _, region, dock = networks = make_linked_clusters("mill.eu.top", "eu.top", "dock.eu.top")
+    publish_forgery(region.peers["to-mill"], "ada@top", make_insight(FACT), ("a@mill.eu.top",))
+    settle(networks)
+    assert list_insight_ids(region)
+    assert not list_insight_ids(dock)
+
+
+def test_site_cannot_claim_the_name_of_a_site_in_another_region() -> None:
+    """LINK-127."""
+    networks = make_linked_clusters("mill.us.top", "yard.top", "top", "dock.top")
+    lie = share(networks[0], "The kiln reaches 5 degrees.")
+    settle(networks)
+    mill, region = make_linked_clusters("mill.us.top", "us.top", seed=20)
+    mill.clock.advance(networks[0].clock.wall_ms() - mill.clock.wall_ms())
+    add_bridge(region, networks[2])
+    fact = share(mill, FACT)
+    ask(networks[-1])
+    settle([mill, region, *networks[2:]])
+    assert (holds(networks[-1], fact), holds(networks[-1], lie)) == (True, False)
