@@ -120,7 +120,7 @@ class _InsightFinder:
         node_filter = relevance.build_current_filter(self._peer, self._search.scope)
         nodes = self._list_new(node_filter, is_linked=True)
         hits = rank_hits(self.beliefs, nodes, {node.row_id: 1.0 for node in nodes}, {})
-        return [hit.node for hit in merge_equal_texts(hits)]
+        return [hit.node for hit in merge_equal_texts(hits, self._peer.address)]
 
     def _list_new(self, node_filter: NodeFilter, *, is_linked: bool) -> list[KnowledgeNode]:
         """Return other peers' insights since the last successful turn, newest first."""

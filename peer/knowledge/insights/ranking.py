@@ -109,7 +109,7 @@ class Ranking:
             nodes += beliefs.select_visible(beliefs.home.nodes.get_by_row_ids(further).values())
         words = {node.row_id: self._matches.list_words(node.row_id) for node in nodes}
         relevance = compute_relevance(self.text_scores, words, cosines, self._words)
-        hits = merge_equal_texts(rank_hits(beliefs, nodes, relevance, words))
+        hits = merge_equal_texts(rank_hits(beliefs, nodes, relevance, words), beliefs.address)
         min_share = _MIN_HYBRID_SHARE if cosines else MIN_SHARE_OF_BEST
         hits = _order_rivals(hits, beliefs.address, min_share)
         for reserved, authors in self._reserved:
@@ -288,8 +288,12 @@ def protect_reserved(hits: Sequence[SearchHit]) -> list[SearchHit]:
     return sorted(hits, key=lambda hit: hit.node.id not in first_ids)
 
 
-def merge_equal_texts(hits: Sequence[SearchHit]) -> list[SearchHit]:
-    """Merge the insights that have the same text, scope and state into the best ranked one."""
+def merge_equal_texts(hits: Sequence[SearchHit], reader: str) -> list[SearchHit]:
+    """Merge the insights that have the same text, scope and state into the best ranked one.
+
+    Among authors outside the cluster of the address `reader`, the first to arrive stands for the
+    text unless it is clearly behind, so that a copier does not collect its ratings (RECALL-104).
+    """
     merged: dict[object, SearchHit] = {}
     for hit in hits:
         body = hit.node.item.body
@@ -298,8 +302,23 @@ def merge_equal_texts(hits: Sequence[SearchHit]) -> list[SearchHit]:
             scope = (body.repository, body.squad, hit.node.is_direct)
             key = (normalise_text(body.text), scope, hit.belief.state)
         first = merged.get(key)
-        merged[key] = hit if first is None else replace(first, copies=(*first.copies, hit.node))
+        if first is None:
+            merged[key] = hit
+        elif _is_original(hit, first, reader):
+            merged[key] = replace(hit, relevance=first.relevance, copies=first.nodes)
+        else:
+            merged[key] = replace(first, copies=(*first.copies, hit.node))
     return list(merged.values())
+
+
+def _is_original(hit: SearchHit, copy: SearchHit, reader: str) -> bool:
+    authors = {hit.node.author, copy.node.author}
+    return (
+        len(authors) > 1
+        and cluster_of(reader) not in map(cluster_of, authors)
+        and all(hit.node.row_id < node.row_id for node in copy.nodes)
+        and not _outranks(copy, hit, reader)
+    )
 
 
 def normalise_text(text: str) -> str:

@@ -201,3 +201,13 @@ def test_words_that_no_reader_sees_displace_no_linked_fact(place: str) -> None:
     best, *others = team.search()
     assert best["id"] == fact_id
     assert others
+
+
+@pytest.mark.costly
+def test_copy_of_a_later_day_takes_no_credit_for_a_match() -> None:
+    """RECALL-104."""
+    team = LinkedTeam("pia", "quin")
+    fact_id = team.publish("pia", FACT)
+    run_all_rounds([team.lab, team.plant], 3, hours=12)
+    team.publish("quin", FACT)
+    assert [row["id"] for row in team.brief("ada", QUESTION)] == [fact_id]
