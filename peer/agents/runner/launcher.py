@@ -99,11 +99,12 @@ def update_agent(peer: LocalPeer) -> None:
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
-    is_offered = load_agent_config(peer.home).answers_linked
-    if get_authorization(peer).may_act and is_offered != peer.home.state.has(state_keys.HAS_OFFER):
+    config = load_agent_config(peer.home)
+    offer = (config.role or peer.name) if config.answers_linked else None
+    if get_authorization(peer).may_act and offer != peer.home.state.get(state_keys.OFFER_TEXT):
         from peer.agents.turns.offers import update_offer
 
-        update_offer(peer, is_offered=is_offered)
+        update_offer(peer, offer)
     if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("unaccepted"):
         from peer.agents.turns.senders import review_held_messages
 

@@ -86,6 +86,11 @@ class NotWoken(JsonModel):
                 f"no open session is known on {self.to}, so this may wake no agent;\n"
                 "it waits in the inbox there until a session or the user reads it"
             )
+        if self.reason == "untrusted" and "@" in self.to:
+            return (
+                f"{self.to} is in another cluster, where a person sees this in the inbox;\n"
+                "an agent there reads only questions, and only if its owner lets it answer"
+            )
         consequence = _CONSEQUENCES.get(self.reason, _PROMPT)
         return f"no agent is woken on {self.to}: {DESCRIPTIONS[self.reason]};\n{consequence}"
 

@@ -14,7 +14,7 @@ class EngineWorkspaceHooks(WorkspaceHooks):
 
     def list_omissions(self, config: AgentConfig, *, with_minor: bool) -> list[Omission]:
         workspace = Workspace(config.directory)
-        unloaded = list(workspace.list_unloaded_files()) if with_minor else []
+        unloaded = list(workspace.list_unloaded_files(config.answer_files)) if with_minor else []
         return [*workspace.omissions, *unloaded]
 
     def list_instructions(self, config: AgentConfig) -> list[str]:

@@ -215,6 +215,11 @@ class NodeStore(Store):
             f"{build_round_robin_clause(condition)} ORDER BY row_id DESC", max_nodes
         )
 
+    def has_topic(self, topic: str) -> bool:
+        """Return whether any node has a topic."""
+        condition = "row_id = (SELECT node_row_id FROM node_topic WHERE topic = ? LIMIT 1)"
+        return bool(self._select_nodes(condition, topic))
+
     def find_newest_insight(self, author: str, topic: str) -> KnowledgeNode | None:
         """Return an author's newest unretracted insight with a topic, or None."""
         nodes = self._select_nodes(

@@ -214,8 +214,12 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     match_text = f"  [{sanitize_line('; '.join(matches))}]" if matches else ""
     author = _format_sender(hit.sender_label, hit.via)
     name = sanitize_line(hit.id) if hit.kind == "file" else hit.id[:ID_CHARS]
-    header = f"{bold(name)}  {author}  {hit.kind}  "
-    lines = [f"{header}{dim('(' + sanitize_line(', '.join(tags)) + ')' + match_text)}"]
+    header = f"{bold(name)}  {author}  {hit.kind}"
+    details = f"({sanitize_line(', '.join(tags))}){match_text}"
+    lines = [f"{header}  {dim(details)}"]
+    columns = get_terminal_width()
+    if columns and len(f"{name}  {author}  {hit.kind}  {details}") > columns:
+        lines = [header, *(f"    {dim(line)}" for line in wrap_line(details, columns - 4))]
     scope = [f"repository {hit.repository}"] if hit.repository else []
     scope += [f"squad {hit.squad}"] if hit.squad else []
     if scope:

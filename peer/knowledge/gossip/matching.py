@@ -16,7 +16,7 @@ from peer.knowledge.insights.beliefs import SearchHit, VisibilityFilter
 from peer.knowledge.insights.candidates import compute_rarity, compute_saturation
 from peer.knowledge.insights.ranking import MIN_SHARE_OF_BEST
 from peer.knowledge.insights.relevance import shorten_query
-from peer.knowledge.insights.search import rank_insights
+from peer.knowledge.insights.search import rank_insights, rank_offers
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.questions.linked import (
     SEARCHED,
@@ -40,7 +40,8 @@ class RegionMatches(NamedTuple):
     """The result of a search for one question.
 
     Attributes:
-        nodes: The best insights, followed by their authors' offers to answer.
+        nodes: The best insights, the best offer to answer, and the offers of those insights'
+            authors.
         weights: The weight of each stem of the question, and of each match's id. An item whose
             words and references weigh 1 or more may change the result.
     """
@@ -59,6 +60,7 @@ def find_matches(link: Link, question: KnowledgeNode, keep: VisibilityFilter) ->
             hits = [*hits[: limits.question_matches_max - 1], alternative]
     nodes = [hit.node for hit in hits]
     offers = find_offers(link.remote, [node.author for node in nodes]).values()
+    nodes += rank_offers(link.remote, question.text, keep)[:1]
     weights = _weigh_words(link, question, hits, free_share)
     return RegionMatches(nodes + (keep(offers) if offers else []), weights)
 

@@ -312,10 +312,10 @@ def _build_backed_filter(peer: LocalPeer, scope: Scope, backers: Collection[str]
     return node_filter
 
 
-def build_current_filter(peer: LocalPeer, scope: Scope) -> NodeFilter:
-    """Return the filter for the current, unmuted insights in a scope."""
-    muted = [*list_muted(peer.home), OFFER_TOPIC]
-    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=muted)
+def build_current_filter(peer: LocalPeer, scope: Scope, topic: str | None = None) -> NodeFilter:
+    """Return the filter for a scope's current, unmuted insights. Offers need their `topic`."""
+    muted = [*list_muted(peer.home), *({OFFER_TOPIC} - {topic})]
+    node_filter = NodeFilter(kinds=(Insight.kind,), topic=topic, public=True, muted=muted)
     node_filter.exclude_withdrawn()
     node_filter.restrict_scope("squad", scope.squads)
     if not scope.any_repository:

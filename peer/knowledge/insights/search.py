@@ -14,6 +14,7 @@ from peer.knowledge.insights import ranking, relevance
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.trust import filter_linked, filter_trustworthy
 from peer.knowledge.insights.visibility import filter_visible
+from soma_protocol.relay import OFFER_TOPIC
 from soma_protocol.words import split_query, split_words
 
 MAX_MATCHES = 3
@@ -34,6 +35,14 @@ def rank_insights(
     """
     hits = InsightSearch(peer, keep).rank(text, limit)
     return ranking.protect_reserved(select_matches(hits, limit))[:limit]
+
+
+def rank_offers(peer: LocalPeer, text: str, keep: VisibilityFilter | None) -> list[KnowledgeNode]:
+    """Return the offers to answer whose roles match a text, best first. See `rank_insights`."""
+    if not peer.home.nodes.has_topic(OFFER_TOPIC):
+        return []
+    hits = InsightSearch(peer, keep).rank(text, topic=OFFER_TOPIC)
+    return [node for hit in hits for node in hit.nodes]
 
 
 def select_matches(hits: Sequence[SearchHit], limit: int = MAX_MATCHES) -> list[SearchHit]:
@@ -59,12 +68,14 @@ class InsightSearch:
         self.scope = relevance.build_scope(peer, None)
         self.beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms(), self._keep_eligible)
 
-    def rank(self, text: str, limit: int = MAX_MATCHES) -> list[SearchHit]:
+    def rank(
+        self, text: str, limit: int = MAX_MATCHES, topic: str | None = None
+    ) -> list[SearchHit]:
         """Return enough ranked matches of a text for `select_matches` to choose `limit` of them."""
         text = relevance.shorten_query(text)
         if not split_words(text):
             return []
-        node_filter = relevance.build_current_filter(self._peer, self.scope)
+        node_filter = relevance.build_current_filter(self._peer, self.scope, topic)
         count = limit * _CANDIDATES_PER_MATCH
         with self._peer.home.db.pin_data_version():
             return ranking.Ranking(self.beliefs, split_query(text), node_filter, count).list_hits()

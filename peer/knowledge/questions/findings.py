@@ -16,10 +16,11 @@ from peer.home.agent_facts import exports_insights, is_agent_home, reads_linked_
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.nodes import KnowledgeNode
-from peer.knowledge.insights.search import rank_insights
+from peer.knowledge.insights.search import rank_insights, rank_offers
 from peer.knowledge.insights.trust import admits_linked_author, filter_for_person
 from peer.knowledge.insights.visibility import filter_visible, is_blocked_by_charter, is_external
 from peer.knowledge.questions.linked import find_offers, list_upward_bridges
+from peer.knowledge.storage.tokenizer import stem_words
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.knowledge import extract_keywords
 from soma_protocol.messages import Answer, Question
@@ -64,12 +65,12 @@ class QuestionMatches:
     def __init__(self, peer: LocalPeer, text: str) -> None:
         self._peer = peer
         self._text = text
+        self._keep = None if is_agent_home(peer.home) else self._keep_for_person
 
     @cached_property
     def nodes(self) -> list[KnowledgeNode]:
         """The best matches that the asker may read, best first."""
-        keep = None if is_agent_home(self._peer.home) else self._keep_for_person
-        return [hit.node for hit in rank_insights(self._peer, self._text, keep=keep)]
+        return [hit.node for hit in rank_insights(self._peer, self._text, keep=self._keep)]
 
     def _keep_for_person(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         return filter_for_person(self._peer, filter_visible(self._peer, (), nodes))
@@ -84,18 +85,25 @@ class QuestionMatches:
         """Whether the best match is from another cluster."""
         return bool(self.nodes) and is_external(self._peer, self.nodes[0].author)
 
-    @property
+    @cached_property
     def coverage(self) -> float:
         """The share of the question's keywords that the best match has, from 0 to 1."""
         words = extract_keywords(self._text)
         if not (words and self.nodes):
             return 0.0
-        return len(words & extract_keywords(self.nodes[0].text)) / len(words)
+        matched = {*stem_words(extract_keywords(self.nodes[0].text)).values()}
+        return sum(stem in matched for stem in stem_words(words).values()) / len(words)
 
     @cached_property
     def expert(self) -> str | None:
-        """The full address of the best match's author among those who offer to answer."""
-        authors = find_offers(self._peer, [node.author for node in self.linked])
+        """The full address of the best match's author among those who offer to answer.
+
+        Without one, and unless a match has most of the question's words, their roles decide.
+        """
+        authors = [*find_offers(self._peer, [node.author for node in self.linked])]
+        if not authors and self.coverage <= CLOSE_COVERAGE:
+            offers = rank_offers(self._peer, self._text, self._keep)
+            authors = [node.author for node in offers if is_external(self._peer, node.author)]
         return next(
             (author for author in authors if admits_linked_author(self._peer, author)), None
         )

@@ -166,10 +166,10 @@ class LinkedFollowUp:
             yield f"Not all clusters were searched, because a bridge {reason}."
             yield "Later matches still reach you."
         if self._referral and not self._reply:
-            yield "The linked author of a match was asked; a later answer still reaches you."
+            yield "An agent of another cluster was asked; a later answer still reaches you."
         elif self._reply:
             outcome = f"answered in {self._reply.id[:8]}" if self._has_answer else "no answer"
-            yield f"The linked author of a match was asked, and has {outcome}."
+            yield f"An agent of another cluster was asked, and has {outcome}."
         if pending := self._question.pending_assignment:
             yield f"{self._peer.short_name(pending.researcher)} has not answered yet."
         if not self._has_answer and self._next_teammate:

@@ -182,3 +182,31 @@ def test_bystanders_load_only_the_new_question(
     [asked] = sites.near.send("core", ALL, Question(text=QUESTION)).ids
     sites.sync()
     assert loaded == {asked}
+
+
+@pytest.mark.parametrize(
+    ("role", "text", "is_asked"),
+    [
+        ("Knows our cranes", "Tea is at four.", True),
+        ("Keeps the accounts", "Tea is at four.", False),
+        ("Knows our cranes", "Kalomi cranes have rated loads of 40 t.", False),
+    ],
+    ids=["matching role", "other role", "known fact"],
+)
+def test_agent_without_a_matching_insight_is_found_by_its_current_role(
+    tmp_path: Path, role: str, text: str, is_asked: bool
+) -> None:
+    """ASKED-131, ASKED-132, LINK-121."""
+    sites = Sites(tmp_path, "The gate is green.")
+    sites.far.send("core", ALL, Insight(text=text))
+    for each in ("Knows the rated load of the Kalomi crane", role):
+        sites.configure(sites.expert, answer_linked=2, role=each)
+        sites.sync(3)
+    asked = sites.ask()
+    sites.sync(8)
+    assert (find_referral(sites.asker, asked)[0] is not None) == is_asked
+    run_turn_in_process(sites.expert, lambda turn: FACT, Peer.from_local)
+    sites.sync()
+    [turn] = sites.continue_asker()
+    assert [message.text for message in turn.messages] == [FACT] * is_asked
+    assert role not in [insight.text for insight in turn.briefing.insights]

@@ -155,8 +155,12 @@ class Workspace:
             )
             yield f"# Your other files; read one if you need it\n{listing}"
 
-    def list_unloaded_files(self) -> Iterator[Omission]:
-        """Yield the minor omissions that take a search of the whole directory."""
+    def list_unloaded_files(self, answer_files: tuple[str, ...]) -> Iterator[Omission]:
+        """Yield the minor omissions that take a search of the whole directory.
+
+        The `answer_files` are not among them, since each answer to a linked cluster loads those.
+        """
+        documents = [name for name in self._list_other_documents() if name not in answer_files]
         known = {self.resolve(path) for path in self._skill_files}
         paths = (path for path in self._walk("") if posixpath.basename(path) == SKILL_FILE)
         on_demand = "read only on demand"
@@ -166,7 +170,7 @@ class Workspace:
                 "not among the skills",
                 f"to use one, move it to {SKILLS_FOLDER}/NAME/",
             ),
-            ([*self._list_other_documents()], on_demand, "to load one, write @NAME in AGENTS.md"),
+            (documents, on_demand, "to load one, write @NAME in AGENTS.md"),
             (self._other_notes, on_demand, "keep the facts for every turn in MEMORY.md"),
         ):
             if names:

@@ -28,6 +28,7 @@ from peer.knowledge.insights.curation import replacing
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
 from peer.knowledge.questions.asking import ask_question
+from peer.knowledge.questions.findings import has_left_cluster
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Dispute, Endorsement
 from soma_protocol.page import ALL
@@ -184,6 +185,9 @@ def ask(
         files=open_files(peer, attach),
     )
     notes = []
+    nodes = () if sent.audience else peer.home.nodes.get_many(sent.ids).values()
+    if any(has_left_cluster(peer, node) for node in nodes):
+        notes.append("linked clusters can read it too; --topic local keeps a question in yours")
     if sent.answer is not None:
         notes += ["this peer already has a possible answer:", *format_quoted_text(sent.answer)]
     if sent.answer_id is not None:
