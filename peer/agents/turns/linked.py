@@ -132,4 +132,4 @@ def settle_question(peer: LocalPeer, cause: Cause, answer: str) -> str:
     body = Answer(text=answer) if answer else Note(text=f"{peer.name} has no answer to this.")
     if evaluate_policy(peer, body.kind, question.author).verdict != "allowed":
         return ""
-    return queue_reply(peer, question, body)
+    return queue_reply(peer, question, body, priority=2)  # An inbox shows 1 as urgent.

@@ -89,9 +89,9 @@ def refuse_dropped_message(agent: LocalPeer, message: StoredMessage) -> None:
     queue_reply(agent, message, note)
 
 
-def queue_reply(agent: LocalPeer, message: StoredMessage, body: Body) -> str:
+def queue_reply(agent: LocalPeer, message: StoredMessage, body: Body, priority: int = 1) -> str:
     """Store an automatic reply to a message, which the next tick sends, and return its id."""
-    head = compose_automatic(agent, body).head
+    head = compose_automatic(agent, body, priority).head
     head = replace(head, re=message.id, thread=message.thread, depth=message.depth + 1)
     item = build_item(head, body)
     agent.home.sent.add([item], message.author, agent.clock.wall_ms())

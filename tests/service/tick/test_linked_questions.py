@@ -19,6 +19,7 @@ from peer.knowledge.questions.findings import find_referral
 from peer.service.tick import linked_questions
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, find_allowed_ids
+from soma_protocol import canonical
 from soma_protocol.messages import Answer, Insight, Note, Question, Research
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -210,3 +211,5 @@ def test_agent_without_a_matching_insight_is_found_by_its_current_role(
     [turn] = sites.continue_asker()
     assert [message.text for message in turn.messages] == [FACT] * is_asked
     assert role not in [insight.text for insight in turn.briefing.insights]
+    _, reply = find_referral(sites.asker, asked)
+    assert reply is None or canonical.decode(reply.data).get("priority", 2) == 2
