@@ -171,7 +171,8 @@ class _Workload:
             minute = index * _PHASE_MINUTES // site_count
             at = f"{60 * PUBLISH_HOUR + minute}m"
             messages.append(OwnerMessage(f"agent@{site}", _PUBLISH, "note", at))
-            start, end = index * SITE_AGENTS, (index + 1) * SITE_AGENTS
+            start = index * SITE_AGENTS
+            end = (index + 1) * SITE_AGENTS
             for address in random.sample(addresses[start:end], SITE_NEEDS):
                 need = self.needs[address] = random.choice(facts[:start] + facts[end:])
                 at = f"{60 * ASK_HOUR + minute}m"

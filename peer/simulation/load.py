@@ -40,7 +40,8 @@ class LoadMeter:
         yield
         cpu_s = read_cpu_time_s() - started_s
         for node in filter(None, nodes):
-            usage, db = self._usages[node], node.peer.home.db
+            usage = self._usages[node]
+            db = node.peer.home.db
             usage.ticks += 1
             usage.cpu_s += cpu_s
             usage.items = max(usage.items, get_last_item_row_id(db))

@@ -146,7 +146,8 @@ class HomePool:
     def load(self, node: Node) -> None:
         """Make a peer's home usable until the next call, and that of its partner."""
         for member in filter(None, (node, node.partner)):
-            address, db = member.peer.address, member.peer.home.db
+            address = member.peer.address
+            db = member.peer.home.db
             assert isinstance(db, _SimulatedDatabase)
             if address in self._suspended:
                 self._suspended.remove(address)

@@ -155,7 +155,8 @@ def _queue(link: Link, ids: list[str]) -> None:
 
 def _queue_followers(link: Link) -> bool:
     """Queue the source's corrections of the destination's new items; return whether it has any."""
-    home, source_home = link.peer.home, link.remote.home
+    home = link.peer.home
+    source_home = link.remote.home
     key = state_keys.LINK_COPY_CURSOR[link.source]
     has_queued = False
     while link.peer.should_continue() and (

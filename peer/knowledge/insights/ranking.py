@@ -272,7 +272,8 @@ def _outranks(leader: SearchHit, hit: SearchHit, reader: str) -> bool:
     """
     if leader.reputation.expectation - hit.reputation.expectation <= MAX_SCORE_GAP + 1e-9:
         return False
-    node, cluster = hit.node, cluster_of(reader)
+    node = hit.node
+    cluster = cluster_of(reader)
     if cluster_of(node.author) != cluster or hit.reputation.bad > hit.reputation.good:
         return True
     is_protected = node.author == reader or node.item.head.is_by_user

@@ -90,7 +90,8 @@ class InsightSearch:
         return [node for node in nodes if self._is_eligible[node.id]]
 
     def _keep_readable(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-        peer, scorer = self._peer, self.beliefs.evidence
+        peer = self._peer
+        scorer = self.beliefs.evidence
         visible = filter_visible(peer, (), nodes)
         admitted = filter_trustworthy(peer, visible, scorer=scorer)
         admitted += filter_linked(peer, visible, scorer)

@@ -52,7 +52,8 @@ def is_searched_above(peer: LocalPeer) -> bool:
 
 def has_left_cluster(peer: LocalPeer, node: KnowledgeNode) -> bool:
     """Return whether `reaches_links` holds for a stored question, and held when it was asked."""
-    head, body = node.item.head, node.item.body
+    head = node.item.head
+    body = node.item.body
     is_released = head.is_exported if is_agent_home(peer.home) else head.is_by_user
     return bool(
         node.is_public and is_released and isinstance(body, Question) and reaches_links(peer, body)

@@ -109,7 +109,8 @@ class LinkedFollowUp:
         return has_asked and self._wait_since(self._peer.clock.wall_ms())
 
     def _ask_expert(self) -> bool:
-        expert, text = self._matches.expert, self._question.body.text
+        expert = self._matches.expert
+        text = self._question.body.text
         if self._referral or expert is None or len(text) > MAX_REFERRED_CHARS:
             return False
         return self._send(expert, Question(text=text))
@@ -134,7 +135,8 @@ class LinkedFollowUp:
 
     def _deliver(self, milestones: set[str]) -> None:
         """Record the milestones, and in the same commit give the asker any news."""
-        peer, question = self._peer, self._question
+        peer = self._peer
+        question = self._question
         new_nodes = [node for node in self._matches.linked if node.id not in self._delivered]
         new_milestones = milestones - self._delivered
         delivered = {*self._delivered, *milestones, *(node.id for node in new_nodes)}

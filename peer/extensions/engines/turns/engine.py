@@ -189,7 +189,9 @@ class _EngineChain:
                 yield self._turn.check_interrupt() or self._run_engine(candidate)
 
     def _find_obstacle(self, candidate: Candidate) -> TurnResult | None:
-        turn, host, name = self._turn, self._turn.host, candidate.engine
+        turn = self._turn
+        host = self._turn.host
+        name = candidate.engine
         if problem := find_engine_problem(host, name):
             return _postpone(problem)
         if turn.is_restricted and (problem := find_answer_problem(host, turn.config, candidate)):

@@ -71,7 +71,8 @@ def _rank_indexed(segments: Mapping[int, bytes], vector: Array, count: int) -> l
     if not any(segments.values()):
         return []
     faiss = import_single_threaded("faiss")
-    estimates, row_ids = [], []
+    estimates = []
+    row_ids = []
     for data in filter(None, segments.values()):
         index = faiss.deserialize_index(np.frombuffer(data, dtype=np.uint8))
         # One selection from all estimates is faster than a heap for each segment.
