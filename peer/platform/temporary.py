@@ -18,6 +18,7 @@ from peer.platform.locks import is_locked, try_lock
 
 # A new lock file is briefly unlocked, and a killed worker's agent should be stopped first.
 MIN_ABANDONED_AGE_S = 600
+SANDBOX_ROOT = "/tmp" if os.name == "posix" else None  # A sandbox may be unable to mount TMPDIR.
 _LOCK_SUFFIX = ".peer-lock"
 
 

@@ -18,12 +18,11 @@ from peer.agents.turns.linked import WITHDRAWN, find_answerable_question
 from peer.agents.turns.store import LINKED, TurnResult, TurnStore
 from peer.home.caller import RESTRICTED_VARIABLE, TURN_VARIABLE
 from peer.home.storage.paths import SANDBOX_FOLDER_PREFIX
-from peer.platform.temporary import open_temporary_directory
+from peer.platform.temporary import SANDBOX_ROOT, open_temporary_directory
 from soma_protocol.errors import UsageError
 
 MAX_DURATION_MS = 5 * 60_000
 MAX_BLOCKING_MS = 60_000  # After this time, it gives way to the agent's own work.
-_ROOT = "/tmp" if os.name == "posix" else None  # TMPDIR may be a place that no sandbox can mount.
 
 
 class RestrictedRun(RunningTurn):
@@ -42,7 +41,7 @@ class RestrictedRun(RunningTurn):
         own = self.config
         if not (own.answers_linked and self._is_permitted()):
             raise UsageError(WITHDRAWN)
-        with open_temporary_directory(f"{SANDBOX_FOLDER_PREFIX}answer-", _ROOT) as temporary:
+        with open_temporary_directory(f"{SANDBOX_FOLDER_PREFIX}answer-", SANDBOX_ROOT) as temporary:
             directory = os.path.realpath(temporary)
             if not own.engines:  # An engine has these in its prompt.
                 copy_permitted_files(self.peer, directory)
