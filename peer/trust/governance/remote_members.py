@@ -25,6 +25,7 @@ from peer.home.effective_documents import (
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
+from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
 from soma_protocol.governance.documents import (
     DELEGATION,
@@ -108,6 +109,11 @@ def _join_proofs(proofs: list[bytes]) -> bytes:
     return b'{"clusters":[' + b",".join(proofs) + b"]}"
 
 
+@memoized
+def _compress_proof(proof: bytes) -> bytes:
+    return zlib.compress(proof)
+
+
 def store_proofs(home: Home, cluster: str, proofs: list[bytes]) -> None:
     """Store a chain, and delete the proofs that no chain uses any more. Needs a transaction."""
     state = home.state
@@ -116,7 +122,7 @@ def store_proofs(home: Home, cluster: str, proofs: list[bytes]) -> None:
     ]
     for digest, proof in zip(digests, proofs, strict=True):
         if not state.has(state_keys.ROSTER_PROOF[digest]):
-            state.put(state_keys.ROSTER_PROOF[digest], zlib.compress(proof))
+            state.put(state_keys.ROSTER_PROOF[digest], _compress_proof(proof))
     previous = (state.get(state_keys.REMOTE_ROSTER[cluster]) or "").split()
     state.put(state_keys.REMOTE_ROSTER[cluster], " ".join(digests))
     if previous and previous != digests:

@@ -59,13 +59,6 @@ class ClusterProof:
     admissions: Annotated[tuple[dict[str, Any], ...], AtMost(2 * limits.tickets_max)] | None = None
 
 
-@record(kw_only=True)
-class RosterChain:
-    """The roster proofs of all clusters on the route to a remote cluster, nearest first."""
-
-    clusters: Annotated[tuple[ClusterProof, ...], AtMost(limits.path_max)]
-
-
 def build_roster_chain(
     cluster: str,
     documents: Iterable[bytes],
@@ -89,11 +82,17 @@ def build_roster_chain(
     return canonical.encode({"clusters": [wire.dump(first), *following]})
 
 
+@memoized
 def split_roster_chain(data: bytes) -> list[bytes]:
-    """Return a chain's encoded proofs, nearest first, or raise RuleError if it is malformed."""
-    chain = canonical.decode(data)
-    wire.validate(RosterChain, data, "LINK-18")
-    return [canonical.encode_unchecked(proof) for proof in chain["clusters"]]
+    """Return a chain's encoded proofs, nearest first. `verify_roster_chain` validates each one.
+
+    Raises:
+        RuleError: The data has no list of proofs, or a longer one than any route.
+    """
+    match canonical.decode(data):
+        case {"clusters": list(proofs)} if len(proofs) <= limits.path_max:
+            return [canonical.encode_unchecked(proof) for proof in proofs]
+    raise RuleError("LINK-18", f"a chain of rosters must list at most {limits.path_max} clusters")
 
 
 def verify_roster_chain(

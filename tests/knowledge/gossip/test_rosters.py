@@ -9,7 +9,10 @@ import pytest
 from peer.home.storage import state_keys
 from peer.service.migration.home import split_stored_chains
 from peer.trust.governance.remote_members import find_encryption_key, get_remote_roster
+from soma_protocol import canonical, limits
 from soma_protocol.cache import enable_cache
+from soma_protocol.errors import RuleError
+from soma_protocol.governance.remote_roster import split_roster_chain
 from soma_protocol.messages import Note
 from soma_registry import layout
 from tests.support import homes
@@ -134,3 +137,10 @@ def test_rotation_and_revocation_reach_a_kept_roster(tree: Tree, step_s: int) ->
     revoke_key(tree[FAR], tree[FAR].peers["ada"].signer.key)
     sync(tree, step_s=step_s, offline=[address])
     assert find_encryption_key(reader, address) is None
+
+
+@pytest.mark.parametrize("proofs", [None, 1, "text", {}, [{}] * (limits.path_max + 1)])
+def test_chain_without_a_bounded_list_of_proofs_is_refused(proofs: object) -> None:
+    """LINK-18."""
+    with pytest.raises(RuleError):
+        split_roster_chain(canonical.encode({"clusters": proofs}))
