@@ -83,13 +83,13 @@ def test_choice_at_linking_covers_only_later_texts_of_the_present_agents(
     """LINK-33."""
     for machine, name in ((lab, "ada"), (plant, "ben")):
         machine.add_agent(name)
-        machine("knowledge", "add", "an early fact", "--as", name)
+        machine("knowledge", "add", f"an early fact of {name}", "--as", name)
     code = invite_bridge(plant, "lab", "--export")
     lab("network", "link", "add", str(plant.share), *code)
     plant("tick")
     plant.add_agent("late")
     for machine, name in ((lab, "ada"), (plant, "ben"), (plant, "late")):
-        machine("knowledge", "add", "a fact from the time between", "--as", name)
+        machine("knowledge", "add", f"a fact of {name} from the time between", "--as", name)
     lab("tick")
     assert (list_facts(plant), list_facts(lab)) == (set(), {("ben@plant", False)})
     lab("network", "link", "add", "plant", "--export")
