@@ -56,6 +56,11 @@ def format_insight_age(age_s: int) -> str:
     return "just now" if age_s < 120 else f"{format_duration(age_s)} ago"
 
 
+def format_insight_date(timestamp_ms: int) -> str:
+    """Format when an insight was written, for a stored text, in which an age would grow false."""
+    return format_utc(timestamp_ms, "written %Y-%m-%d")
+
+
 def format_exact_duration(duration_ms: int) -> str:
     """Format a duration without rounding, in the syntax of TOML files: `1h`, `90m`, `1500ms`."""
     for unit, unit_ms in reversed(UNITS_MS.items()):

@@ -57,14 +57,14 @@ def _may_answer(received: Received, view: HandlerView) -> bool:
 
 
 def quote_insight(insight: FoundInsight) -> Answer:
-    """Build an automatic answer from an insight, with its author, certainty, age and repository."""
+    """Build an automatic answer with an insight's text, author, certainty, date and repository."""
     body = insight.item.body
     assert isinstance(body, Insight)
     is_too_long = len(body.text) > MAX_INSIGHT_CHARS
     text = f"{body.text[:MAX_INSIGHT_CHARS]}… (shortened)" if is_too_long else body.text
     text = prefix_scope(text, body.triggers.paths if body.triggers else ())
     details = [insight.item.head.author, f"certainty {insight.belief.opinion.certainty:.2f}"]
-    details.append(insight.age)
+    details.append(insight.date)
     if body.worker:
         details[0] = f"{body.worker} via {details[0]}"
     if insight.belief.contested:

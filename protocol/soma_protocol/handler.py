@@ -18,13 +18,13 @@ class FoundInsight:
 
     Attributes:
         authors: The full addresses of all peers that published this text, the item's author first.
-        age: The time since it was written, as a phrase for a quotation.
+        date: The day on which it was written, as a phrase for a quotation.
     """
 
     item: Item
     belief: Belief
     authors: tuple[str, ...]
-    age: str
+    date: str
 
 
 class HandlerView(Protocol):

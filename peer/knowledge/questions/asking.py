@@ -20,7 +20,7 @@ from peer.bus.mail.send import (
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import format_insight_age, truncate
+from peer.home.text import format_insight_date, truncate
 from peer.knowledge.handlers import MAX_INSIGHT_CHARS, quote_insight
 from peer.knowledge.insights.scope import check_own_squad
 from peer.knowledge.questions.findings import CLOSE_COVERAGE, QuestionMatches, reaches_links
@@ -125,7 +125,7 @@ def store_findings(
     note = compose_item(peer, Note(text=summary), options)
     now_ms = peer.clock.wall_ms()
     for node in matches:
-        source = f"insight {node.id[:8]}, {format_insight_age(node.compute_age_s(now_ms))}"
+        source = f"insight {node.id[:8]}, {format_insight_date(node.at)}"
         text = f"Possibly related: {truncate(node.text, MAX_INSIGHT_CHARS)} ({source})"
         head = replace(note.head, author=node.author, kind=Answer.kind, at=node.at)
         quotation = build_item(head, Answer(text=text, insights=(node.id,)))

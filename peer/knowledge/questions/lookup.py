@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_insight_age
+from peer.home.text import format_insight_date
 from peer.knowledge.insights.relevance import Scope, match_insights
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol.handler import FoundInsight
@@ -42,7 +42,6 @@ def find_answering_insight(
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:
         return None
-    age_s = insight.node.compute_age_s(peer.clock.wall_ms())
     return FoundInsight(
-        insight.node.item, insight.belief, insight.authors, format_insight_age(age_s)
+        insight.node.item, insight.belief, insight.authors, format_insight_date(insight.node.at)
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from datetime import timedelta
 from typing import TypeVar
 
 import pytest
@@ -83,7 +84,7 @@ def test_age_counts_from_arrival_at_the_latest(
         assert not turn.peer.recall(since="2d", kinds=["insight"]).hits
         for text in (turn.prompt, "\n".join(recall(turn.peer, QUESTION))):
             assert re.search(rf"{insight_id[:8]}.*\b3 d\b", text)
-        assert "3 d" in (turn.peer.ask(QUESTION).answer or "")
+        assert str(turn.now.date() - timedelta(days=3)) in (turn.peer.ask(QUESTION).answer or "")
 
     act(team, "ada", check)
 
