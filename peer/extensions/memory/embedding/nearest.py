@@ -74,7 +74,8 @@ def _rank_indexed(segments: Mapping[int, bytes], vector: Array, count: int) -> l
     estimates = []
     row_ids = []
     for data in filter(None, segments.values()):
-        index = faiss.deserialize_index(np.frombuffer(data, dtype=np.uint8))
+        pointer = faiss.swig_ptr(np.frombuffer(data, dtype=np.uint8))
+        index = faiss.read_index(faiss.ZeroCopyIOReader(pointer, len(data)))  # It borrows `data`.
         # One selection from all estimates is faster than a heap for each segment.
         _, segment_estimates, segment_row_ids = index.range_search(vector[None], -np.inf)
         estimates.append(segment_estimates)

@@ -83,7 +83,7 @@ class VectorStore(Store):
 
     def load_segments(self) -> dict[int, bytes]:
         """Return the serialized indexes, by segment number."""
-        return dict(self._db.read("SELECT number, data FROM vector_segment"))
+        return dict(self._db.read_cached("SELECT number, data FROM vector_segment"))
 
     def put(self, vectors: Sequence[NodeVector]) -> None:
         """Store vectors, except those of deleted nodes. Copies require `enable_sharing`."""
