@@ -53,11 +53,13 @@ class LiveState(NamedTuple):
         turn: The id of the running turn, or None.
         steps: The steps since the previous poll, which may be the last ones of an ended turn.
         steered: The ids of the chat messages that the latest turn has taken.
+        draft: The end of the reply that the model is writing, untrusted and masked like a step.
     """
 
     turn: int | None = None
     steps: tuple[Step, ...] = ()
     steered: tuple[str, ...] = ()
+    draft: str = ""
 
 
 class AgentWatch:
@@ -95,7 +97,10 @@ class AgentWatch:
         if self._host.clock.monotonic_ms() >= self._next_renewal_ms:
             self._renew()
         report, state = self._read_state()
-        return state._replace(steps=self._take_steps(report) if report else ())
+        if report is None:
+            return state
+        draft = report.draft if report.turn == state.turn else None
+        return state._replace(steps=self._take_steps(report), draft=draft or "")
 
     def mark_shown(self, ids: Iterable[str]) -> None:
         """Tell the agent's machine the full ids of messages and approvals that are displayed."""

@@ -7,7 +7,7 @@ import json
 import re
 import urllib.error
 import urllib.request
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from peer.home import version
@@ -68,6 +68,7 @@ def send_request(
     use_proxy: bool = True,
     method: str | None = None,
     max_bytes: int = _MAX_BODY_BYTES,
+    on_line: Callable[[bytes], bool] | None = None,
 ) -> HttpResponse:
     """Send a request and return the response, whatever its status.
 
@@ -79,6 +80,8 @@ def send_request(
         use_proxy: Whether the proxy in the environment applies.
         method: The method, if it is neither POST nor GET.
         max_bytes: The size of the largest body to accept.
+        on_line: Receives each line of a successful response as it arrives, and returns whether
+            the rest is to be left unread.
 
     Raises:
         HttpRequestError: The request is invalid, the connection failed or the body is too large.
@@ -97,10 +100,7 @@ def send_request(
         except urllib.error.HTTPError as error:
             response = error
         with response:
-            content = response.read(max_bytes + 1)
-            if len(content) > max_bytes:
-                raise HttpRequestError(f"the response is larger than {max_bytes >> 20} MiB")
-            response.read()  # Only this call reports a body that is shorter than announced.
+            content = _read_body(response, max_bytes, on_line if response.status < 300 else None)
     except (OSError, http.client.HTTPException) as error:
         reason = error.reason if isinstance(error, urllib.error.URLError) else error
         description = getattr(reason, "strerror", None) or type(reason).__name__
@@ -115,3 +115,19 @@ def send_request(
     secrets = re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()]))
     text = content.decode("utf-8-sig", errors="replace")
     return HttpResponse(response.status, dict(response.headers), text, secrets, content)
+
+
+def _read_body(
+    response: http.client.HTTPResponse, max_bytes: int, on_line: Callable[[bytes], bool] | None
+) -> bytes:
+    read = response.read if on_line is None else response.readline
+    content = bytearray()
+    while part := read(max_bytes + 1 - len(content)):
+        content += part
+        if len(content) > max_bytes:
+            raise HttpRequestError(f"the response is larger than {max_bytes >> 20} MiB")
+        if on_line is not None and on_line(part):
+            return bytes(content)
+    if response.length:  # The body is shorter than announced.
+        raise http.client.IncompleteRead(b"", response.length)
+    return bytes(content)

@@ -24,6 +24,7 @@ import binascii
 import json
 import os
 import re
+import string
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -157,6 +158,14 @@ class SecretDetector:
                 if len(form) < MIN_DISTINCT_CHARS:
                     pattern = rf"(?<![^\W_]){pattern}(?![^\W_])"
                 yield from ((description, *match.span()) for match in re.finditer(pattern, text))
+
+    def find_unfinished_start(self, text: str) -> int:
+        """Return the offset from which the end of a growing text may be the start of a secret."""
+        start = len(text.rstrip(string.ascii_letters + string.digits + string.punctuation))
+        for form in (*self._connection_secrets, *(known[0] for known in self._known_values)):
+            offsets = range(max(len(text) - len(form), 0), start)
+            start = next((offset for offset in offsets if form.startswith(text[offset:])), start)
+        return start
 
     def _locate_stored(self, text: str) -> Iterator[tuple[str, int, int]]:
         for form in filter(text.__contains__, self._connection_secrets):

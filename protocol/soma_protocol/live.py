@@ -52,6 +52,7 @@ class StepReport:
         state: `steers` if a chat message would reach the turn, `waits` if not, or `ended`.
         skipped: The number of the turn's steps before those in `steps`.
         steered: The ids of the messages that have steered it.
+        draft: The end of the reply that its model is writing.
     """
 
     type: Literal["soma/steps/1"] = STEPS
@@ -66,3 +67,4 @@ class StepReport:
     skipped: Count = 0
     steps: Annotated[tuple[ReportedStep, ...], AtMost(limits.steps_max)] = ()
     steered: Annotated[tuple[ItemId, ...], AtMost(limits.steered_ids_max)] = ()
+    draft: Text | None = None

@@ -46,7 +46,11 @@ def load_report(folder: str) -> StepReport | None:
 
 
 class StepReporter:
-    """The steps of one running turn."""
+    """The steps of one running turn.
+
+    Attributes:
+        draft: The end of the reply that its model is writing, or empty.
+    """
 
     def __init__(self, agent: LocalPeer, host: LocalPeer, folder: str) -> None:
         """Prepare the reports.
@@ -57,6 +61,7 @@ class StepReporter:
             folder: The turn's private directory.
         """
         config = load_agent_config(agent.home)
+        self.draft = ""
         self._agent = agent
         self._host = host
         self._folder = folder
@@ -111,6 +116,7 @@ class StepReporter:
             skipped=self._count - len(steps),
             steps=tuple(steps),
             steered=tuple(agent.home[JournalStore].list_steered(turn.journal_id)),
+            draft=self._mask_draft() if self.draft and not is_last else None,
         )
         sent = self._sent.get(report.reader)
         is_recent = sent and 0 <= report.at - sent.at < presence.get_pace(agent).renewal_ms
@@ -140,6 +146,13 @@ class StepReporter:
                 for action in describe_actions(self._agent, [entry]):
                     text = ": ".join(filter(None, [format_action(action), action.text]))
                     self.add("message" if action.id else "action", text)
+
+    def _mask_draft(self) -> str | None:
+        """Return the shown part of the draft, without an ending that may become a secret."""
+        text = self.draft
+        end = min(detector.find_unfinished_start(text) for detector in self._detectors)
+        spans = [span for each in self._detectors for span in each.locate(text) if span[1] < end]
+        return mask_spans(text[:end], spans).rstrip()[-MAX_STEP_CHARS:] or None
 
     def _mask_latest_steps(self) -> list[ReportedStep]:
         if self._masked_count != self._count:

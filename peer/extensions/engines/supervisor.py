@@ -237,7 +237,7 @@ class EngineSupervisor(ABC, Generic[Outcome]):
             self._set_state("compacted")
         elif event.ended:
             self._set_state("idle")
-        elif event.text or event.calls:
+        elif event.text or event.calls or event.draft:
             self._set_state("busy")
         if event.usage_windows:
             record_usage_windows(self._host, self._name, event.usage_windows)

@@ -6,6 +6,7 @@ and are read when the host's database or the turn has changed, and otherwise onc
 
 from __future__ import annotations
 
+import textwrap
 from collections import deque
 from collections.abc import Iterator, Sequence
 
@@ -35,6 +36,7 @@ HISTORY_MESSAGES = 10
 MAX_MESSAGES = 100  # Unread messages are shown up to this age.
 _MAX_TURNS = 10
 _OUTPUT_LINES = 5
+_DRAFT_COLUMNS = 72
 _MAX_STEP_CHARS = 220
 _RELOAD_INTERVAL_MS = 1_000
 _FETCH_INTERVAL_MS = 3_000
@@ -112,6 +114,7 @@ class AgentConversation(Conversation):
             self._version = version
         entries, self._entries = self._entries, []
         output = [text for turn, text in self._output if turn == live.turn]
+        output += textwrap.wrap(live.draft, _DRAFT_COLUMNS)[-_OUTPUT_LINES:]
         return Update(entries, self._status._replace(output=output), self._list_requests())
 
     def _notify(self, text: str) -> None:

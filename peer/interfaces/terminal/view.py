@@ -195,6 +195,7 @@ class _PipeView:
         self._request_ids: set[str] = set()
         self._warning = ""
         self._question = ""
+        self._output: list[str] = []
 
     def run(self) -> None:
         try:
@@ -242,7 +243,8 @@ class _PipeView:
                 self._request_ids.add(request.id)
                 lines = rendering.render_request(request, "", output.get_terminal_width(err=True))
                 click.echo("\n".join(lines), err=True)
-        return bool(update.entries)
+        earlier_output, self._output = self._output, [*update.status.output]
+        return bool(update.entries) or self._output != earlier_output
 
     def _confirm(self) -> None:
         output.ensure_output_written()

@@ -78,6 +78,25 @@ def test_steps_arrive_once_masked_and_bounded(shop: Shop, machine: str) -> None:
 
 
 @on_each_machine
+def test_growing_draft_never_shows_a_part_of_a_secret(shop: Shop, machine: str) -> None:
+    """LIVE-3."""
+    (shop.directory / ".env").write_text('SHOP_PASSWORD="QX7391 ZK4820 JW5516"\n')
+    text = f"use QX7391 ZK4820 JW5516 or ghp_{'Zq7Xw3' * 6} for it "
+    with AgentWatch(getattr(shop, machine), "clerk") as watch:
+        reporter = begin_turn(shop)
+        for length in (7, 11, 20, 25, 40, len(text)):
+            reporter.draft = text[:length]
+            report(shop, reporter)
+            draft = watch.poll().draft
+            assert draft.startswith("use")
+            assert not set(draft) & set("QXZJ")
+        assert draft.endswith("for it")
+        reporter.publish(is_last=True)
+        shop.clock.advance(1_000)
+        assert not watch.poll().draft
+
+
+@on_each_machine
 def test_killed_chat_expires_and_keeps_its_shown_ids(shop: Shop, machine: str) -> None:
     """LIVE-2."""
     host = getattr(shop, machine)

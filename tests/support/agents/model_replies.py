@@ -30,6 +30,12 @@ def build_call(name: str, /, **arguments: object) -> Json:
     return {"id": "a", "type": "function", "function": function}
 
 
+def build_chunk(finish_reason: str | None = None, **delta: Any) -> str:
+    """Return one event of a streamed completion."""
+    chunk = {"choices": [{"delta": delta, "finish_reason": finish_reason}]}
+    return f"data: {json.dumps(chunk, ensure_ascii=False)}\n\n"
+
+
 def build_error(status: int, message: str) -> Response:
     """Return an error in the standard form."""
     return status, {"error": {"message": message}}
@@ -58,6 +64,7 @@ class AgentRun:
     notes: list[str] = field(default_factory=list)
     calls: list[tuple[str, Json]] = field(default_factory=list)
     requests: list[Json] = field(default_factory=list)
+    events: list[EngineEvent] = field(default_factory=list)
 
     def call_tool(self, name: str, arguments: Json) -> ToolResult:
         self.calls.append((name, arguments))
@@ -85,6 +92,6 @@ class AgentRun:
                 budget_micro_usd=self.budget_micro_usd,
                 session="test-0",
                 take_notes=lambda: [self.notes.pop(0)] if self.notes else [],
-                emit=lambda event: None,
+                emit=self.events.append,
             )
             return ApiAgent(setup).run_turn("Do the task.")

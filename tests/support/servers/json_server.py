@@ -11,6 +11,7 @@ from typing import Any
 
 Json = dict[str, Any]
 # The status and the body, which is sent as it is if it is a string. Headers may follow.
+# An iterator's strings are sent as chunks. Its `ConnectionError` breaks the connection.
 Response = tuple[int, Any] | tuple[int, Any, dict[str, str]]
 Responder = Callable[[Json], Response]
 
@@ -38,6 +39,14 @@ def serve_json(
             self.send_body(404 if page is None else 200, page)
 
         def send_body(self, status: int, body: Any, headers: dict[str, str] | None = None) -> None:
+            if isinstance(body, Iterator):
+                self.send_response(status)
+                self.send_header("Transfer-Encoding", "chunked")
+                self.end_headers()
+                for chunk in map(str.encode, body):
+                    self.wfile.write(b"%x\r\n%b\r\n" % (len(chunk), chunk))
+                self.wfile.write(b"0\r\n\r\n")
+                return
             data = (body if isinstance(body, str) else json.dumps(body)).encode()
             self.send_response(status)
             for name, value in (headers or {}).items():

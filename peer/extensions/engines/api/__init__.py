@@ -10,6 +10,7 @@ per session.
 - `history`: the conversation, its crash-safe log, and trimming it to the model's context.
 - `client`: requests, errors, and adapting to a server that rejects part of a request.
 - `formats` and `reply_text`: the two wire formats, and tool calls as text.
+- `streams`: replies that arrive in pieces.
 - `tools` and `guarded_tools`: the file and shell tools, with and without a sandbox.
 - `tool_server`: the other tools, which the task or the turn serves.
 """

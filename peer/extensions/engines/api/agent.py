@@ -80,6 +80,8 @@ class ApiAgent:
         self._tools = {tool.name: tool for tool in setup.tools}
         self._initial_micro_usd = setup.log.micro_usd
         self._has_submitted = False
+        setup.client.on_draft = lambda text: setup.emit(EngineEvent(draft=text))
+        setup.client.on_discard = self._add_usage
 
     def run_turn(self, prompt: str) -> EngineEvent:
         """Converse with the model until it requests no more tools, and return the final event."""
@@ -133,7 +135,7 @@ class ApiAgent:
             self._check_budget()
             messages = [*self._log.messages, *reminder]
             reply = setup.client.request_reply(messages, setup.tools)
-            self._log.add_usage(reply.input_tokens + reply.output_tokens, self._compute_cost(reply))
+            self._add_usage(reply)
             message = reply.message
             text = "" if reply.is_truncated else message.text
             setup.emit(self._build_event(text=text, model=reply.model))
@@ -150,6 +152,9 @@ class ApiAgent:
                 "the replies were truncated; raise the server's output limit or context size"
             )
         raise ModelError("the model's replies were empty or had only reasoning; try another model")
+
+    def _add_usage(self, reply: ModelReply) -> None:
+        self._log.add_usage(reply.input_tokens + reply.output_tokens, self._compute_cost(reply))
 
     def _compute_cost(self, reply: ModelReply) -> int:
         """Return a request's cost in millionths of a dollar."""

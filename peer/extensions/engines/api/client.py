@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
@@ -23,6 +24,12 @@ from peer.extensions.engines.api.history import (
     trim_messages,
 )
 from peer.extensions.engines.api.reply_text import extract_calls, strip_reasoning
+from peer.extensions.engines.api.streams import (
+    FORMAT_ERRORS,
+    MAX_SILENCE_S,
+    STREAM_FORMATS,
+    ReplyStream,
+)
 from peer.extensions.engines.api.tools import Tool
 from peer.extensions.engines.interface.engine import ErrorKind
 from peer.extensions.engines.interface.error_kinds import classify_status
@@ -39,7 +46,6 @@ from peer.home.http import (
 from peer.home.text import one_line
 from soma_protocol.records import replace
 
-_REPLY_TIMEOUT_S = 840  # After 15 minutes, the worker considers the agent stuck.
 _LOOKUP_TIMEOUT_S = 30
 _RETRY_DELAYS_MS = (500, 2_000)
 _MAX_WAIT_MS = 10_000  # For a longer limit, the engine is paused and another one takes over.
@@ -62,7 +68,8 @@ _NO_SYSTEM = re.compile(
 _NO_IMAGES = re.compile(r"image|\bvision|multi-?modal", re.IGNORECASE)
 # An image costs about as much as the start of its data would.
 _IMAGE_DATA = re.compile(r"\b([A-Za-z0-9+/]{6000})[A-Za-z0-9+/]+")
-_FORMAT_ERRORS = (AttributeError, LookupError, RecursionError, TypeError, ValueError)
+_NO_STREAMS = re.compile(r"\bstream(?:ing)?\b", re.IGNORECASE)
+_CUT_OFF = "the server's response ended in the middle of the reply"
 
 
 class ModelError(Exception):
@@ -85,6 +92,8 @@ class ModelClient:
     Attributes:
         dialect: The variant of the format that the server has accepted so far.
         is_task: Whether the conversation should end with the tool `finish`, and not with a text.
+        on_draft: Receives the end of an unfinished reply, from another thread.
+        on_discard: Receives the part of a reply that came before a fault, which has a cost too.
     """
 
     def __init__(
@@ -109,6 +118,8 @@ class ModelClient:
         """
         self.dialect = Dialect()
         self.is_task = is_task
+        self.on_draft: Callable[[str], None] = lambda text: None
+        self.on_discard: Callable[[ModelReply], None] = lambda reply: None
         self._instructions = instructions
         self._provider = provider
         self._key = key
@@ -138,8 +149,7 @@ class ModelClient:
                 self._check_template()
         while True:
             request = self._build_request(messages, tools)
-            response = self._send(self._base_url, self._format.path, request)
-            body = parse_object(response.text)
+            response, body = self._fetch_response(request)
             # A gateway reports its provider's error in a response with the status 200.
             details = [
                 part["error"]
@@ -159,6 +169,37 @@ class ModelClient:
                 raise error
             sleep_ms(max(delays_ms.pop(0), wait_ms))
 
+    def _fetch_response(self, request: Json) -> tuple[HttpResponse, Json]:
+        """Return a response and its body, streamed or not. An incomplete one has only an error."""
+        stream = STREAM_FORMATS[self._provider.format]()
+        try:
+            with stream.report_drafts(self.on_draft):
+                response = self._send(self._base_url, self._format.path, request, stream)
+        except ModelError:
+            self._discard_reply(request, stream)
+            raise
+        if not stream.has_events:
+            return response, parse_object(response.text)
+        if stream.is_complete and not stream.error:
+            return response, stream.build_response()
+        self._discard_reply(request, stream)
+        if stream.has_end_marker:  # This server's complete streams may look like its broken ones.
+            self._stop_streaming()
+        return response, {"error": stream.error or {"code": 502, "message": _CUT_OFF}}
+
+    def _discard_reply(self, request: Json, stream: ReplyStream) -> None:
+        with suppress(ModelError):
+            reply = self._parse_reply(request, stream.build_response(), ())
+            if stream.draft or reply.message.calls:
+                # The usage at the start of a stream does not cover its output.
+                estimate = measure_replies([reply.message]) // _CHARS_PER_TOKEN
+                self.on_discard(replace(reply, output_tokens=max(reply.output_tokens, estimate)))
+
+    def _stop_streaming(self) -> None:
+        if self.dialect.has_streams:
+            self.dialect.has_streams = False
+            self._report("the server did not stream a reply, so whole replies are requested")
+
     def _build_request(self, messages: Sequence[Message], tools: Sequence[Tool]) -> Json:
         messages = list(place_images(self._trim_messages(messages), self._refused_image_ids))
         schema: Json = {}
@@ -172,7 +213,7 @@ class ModelClient:
             first = Message("system" if self.dialect.has_system else "user", self._instructions)
             messages = [first, *messages]
         request = self._format.build_request(messages, tools, schema, self.dialect) | {
-            "stream": False
+            "stream": self.dialect.has_streams
         }
         return request | {"model": self._model} if self._model else request
 
@@ -189,26 +230,30 @@ class ModelClient:
         self._report("the model's context is full; older tool output is left out")
         return True
 
-    def _send(self, base_url: str, path: str, request: Json | None) -> HttpResponse:
+    def _send(
+        self, base_url: str, path: str, request: Json | None, stream: ReplyStream | None = None
+    ) -> HttpResponse:
         parts = urlsplit(base_url)
         try:
             return send_request(
                 parts._replace(path=parts.path + path).geturl(),
                 request,
                 self._format.build_headers(self._key),
-                _LOOKUP_TIMEOUT_S if request is None else _REPLY_TIMEOUT_S,
+                _LOOKUP_TIMEOUT_S if request is None else MAX_SILENCE_S,
                 use_proxy=not self._provider.is_local,
+                on_line=stream.add_line if stream else None,
             )
         except HttpConnectionError as error:
             advice = f"check that it is running at {self._provider.section}.url"
-            raise ModelError(f"{error}; {advice}", "outage") from error
+            problem = f"{_CUT_OFF}: {error}" if stream and stream.has_events else error
+            raise ModelError(f"{problem}; {advice}", "outage") from error
         except HttpRequestError as error:
             raise ModelError(str(error)) from error
 
     def _parse_reply(self, request: Json, response: Json, tools: Sequence[Tool]) -> ModelReply:
         try:
             reply = self._format.parse_reply(response)
-        except _FORMAT_ERRORS:
+        except FORMAT_ERRORS:
             section = self._provider.section
             raise ModelError(
                 f"the server's response has no reply in the {self._provider.format} format; check "
@@ -250,6 +295,10 @@ class ModelClient:
             dialect.takes_prompt_after_result = False
         elif self._instructions and dialect.has_system and _ROLE_ORDER.search(text):
             dialect.has_system = False  # The template expects the user to speak first.
+        elif "stream_options" in request and "stream_options" in text:
+            dialect.takes_stream_options = False
+        elif status in (400, 422, 500, 501) and dialect.has_streams and _NO_STREAMS.search(text):
+            self._stop_streaming()
         elif status in (400, 422) and "response_format" in request:
             dialect.takes_schema = False
         elif status in (400, 422) and dialect.takes_extras and has_extras:
@@ -276,6 +325,7 @@ class ModelClient:
         properties = parse_object(
             self._send(self._base_url.removesuffix("/v1"), "/props", None).text
         )
+        self.dialect.reports_progress = "chat_template_caps" in properties
         if get_field(properties, "chat_template_caps", "supports_tools") is False:
             self._describe_tools_in_prompt()
 

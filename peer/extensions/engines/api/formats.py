@@ -1,7 +1,6 @@
 """Build requests and parse responses in the two formats that model servers offer.
 
-Replies are never streamed. A reply is sent back in the strict form, because servers often reject
-their own output.
+A reply is sent back in the strict form, because servers often reject their own output.
 """
 
 from __future__ import annotations
@@ -33,6 +32,9 @@ class Dialect:
         takes_schema: Whether it can enforce a JSON Schema for the reply.
         takes_extras: Whether a reply's provider-specific fields are sent back.
         takes_prompt_after_result: Whether a user's message may directly follow a tool's result.
+        has_streams: Whether it can stream a reply.
+        takes_stream_options: Whether it can be asked for a stream's usage.
+        reports_progress: Whether it can stream its progress through the prompt, as llama.cpp does.
     """
 
     has_tools: bool = True
@@ -40,6 +42,9 @@ class Dialect:
     takes_schema: bool = True
     takes_extras: bool = True
     takes_prompt_after_result: bool = True
+    has_streams: bool = True
+    takes_stream_options: bool = True
+    reports_progress: bool = False
 
 
 @record
@@ -88,6 +93,10 @@ class OpenAIFormat:
         if schema and dialect.takes_schema:
             definition = {"name": "answer", "schema": schema}
             request["response_format"] = {"type": "json_schema", "json_schema": definition}
+        if dialect.has_streams and dialect.takes_stream_options:
+            request["stream_options"] = {"include_usage": True}
+        if dialect.has_streams and dialect.reports_progress:
+            request["return_progress"] = True
         return request
 
     def _format_messages(self, messages: Sequence[Message], dialect: Dialect) -> Iterator[Json]:

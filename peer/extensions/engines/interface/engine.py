@@ -175,6 +175,8 @@ class EngineEvent:
         needs_sandbox: Whether the program waits for its sandbox; see `DeferringEngine`.
         reply: Text that the worker must write to the program's stdin.
         echo: In an agent's turn, a text from stdin that the program now gives to its model.
+        draft: The end of the reply that the model is writing. It is shown until the next event,
+            and is not logged.
     """
 
     text: str = ""
@@ -202,6 +204,7 @@ class EngineEvent:
     needs_sandbox: bool = False
     reply: str = ""
     echo: str = ""
+    draft: str = ""
 
 
 class Engine(ABC):

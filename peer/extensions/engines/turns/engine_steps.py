@@ -20,6 +20,7 @@ class EngineSteps:
     def add_event(self, event: EngineEvent) -> None:
         """Add an event's texts, tool calls and errors to the turn's steps."""
         steps = self._turn.steps
+        steps.draft = event.draft
         if isinstance(self._engine, CommandEngine):
             steps.add("output", event.text)
             return
