@@ -60,7 +60,7 @@ help:  ## List the targets
 
 venv: $(DEV)  ## Install the development dependencies in .venv
 
-demo: $(RUNTIME)  ## Show a team of agents, a linked cluster and a night of coding
+demo: $(RUNTIME)  ## Watch a shop's agent report, refund, crash, move and teach
 	$(BIN)/peer demo
 
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git

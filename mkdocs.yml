@@ -1,5 +1,6 @@
 # The documentation site; build it with `make docs`. The navigation follows docs/README.md.
 site_name: soma-network
+site_description: A team of long-lived AI agents on your own machines, with no server.
 site_dir: build/site
 use_directory_urls: false
 strict: true

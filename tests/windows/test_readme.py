@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import shutil
 import subprocess
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -96,14 +94,10 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
         signal_process(pid, KILL)
 
 
-@pytest.mark.extensions("code")
-def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
-    # Below `tmp_path`, refs would exceed 260 characters, and the lab's git has no `core.longpaths`.
-    folder = tempfile.mkdtemp()
-    prompt.run_command(f'peer demo "{folder}" --json >summary.json')
-    shutil.rmtree(folder, ignore_errors=True)  # Git's objects are read-only.
+def test_demo_refunds_once_and_deletes_its_files(prompt: CommandPrompt) -> None:
+    prompt.run_command("peer demo --json >summary.json")
     summary = json.loads((prompt.directory / "summary.json").read_bytes())
-    assert len(summary["merged"]) == 2
+    assert (summary["refunds"], summary["folder"]) == (1, None)
 
 
 @pytest.mark.extensions("code")

@@ -16,7 +16,6 @@ class Extension(Manifest):
     hooks = {
         "AttemptHooks": "attempt_hooks:CodeAttemptHooks",
         "ResultHooks": "result_hooks:CodeResultHooks",
-        "DemoHooks": "demo_hooks:CodeDemoHooks",
         "ServiceHooks": "service_hooks:CodeServiceHooks",
         "ViewHooks": "view_hooks:CodeViewHooks",
     }

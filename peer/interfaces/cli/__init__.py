@@ -36,6 +36,15 @@ from soma_protocol.errors import UsageError
 
 # The summary of each command, by section of `peer help --all`.
 _SECTIONS: dict[str, dict[str, str]] = {
+    "Agents, messages and knowledge": {
+        "agent": "Add an agent or a team; list, pause and move agents",
+        "chat": "Talk to an agent, and watch it work",
+        "send": "Send a message to peers, or to all",
+        "inbox": "List unread messages",
+        "approve": "List, approve or deny the requests that wait for you",
+        "message": "Read, answer, find and trace messages",
+        "knowledge": "Share, search and evaluate insights",
+    },
     "Setup": {
         "setup": "Set up this machine: network, agents and service",
         "uninstall": "Reverse the setup, and keep your data",
@@ -45,18 +54,8 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "network": "Create, move or show a network; link clusters",
         "config": "Show and change the settings and the schedule of a peer",
     },
-    "Agents, messages and knowledge": {
-        "agent": "Add agents that read their inbox and act; list and pause them",
-        "chat": "Talk to an agent, and watch it work",
-        "send": "Send a message to peers, or to all",
-        "inbox": "List unread messages",
-        "message": "Read, answer, find and trace messages",
-        "knowledge": "Share, search and evaluate insights",
-    },
-    "Extensions": {},
     "Operation": {
         "status": "Show a peer's health and pending work on one screen",
-        "approve": "List, approve or deny the requests that wait for you",
         "web": "Open the dashboard in a browser",
         "doctor": "Check the folder, keys, database and clock; suggest fixes",
         "run": "Sync as soon as messages arrive; `peer tick` syncs once",
@@ -68,8 +67,9 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "steward": "Decide requests, and manage the stewards and their keys",
         "squad": "Manage squads, the teams within a cluster",
     },
+    "Extensions": {},
     "More": {
-        "demo": "Watch a scripted team work in a new folder",
+        "demo": "Watch a shop's agent at work; needs no account",
         "simulate": "Run your Python agents on a simulated clock",
     },
 }
@@ -78,8 +78,19 @@ _TURN_COMMANDS = {
     "routine": "In an agent's turn, set its own reminders and routines",
 }
 # The commands that `peer --help` lists before and after those of extensions.
-_FIRST_COMMANDS = ("setup", "agent", "chat", "send", "inbox", "knowledge")
-_LAST_COMMANDS = ("member", "status", "web", "doctor", "uninstall")
+_FIRST_COMMANDS = (
+    "setup",
+    "agent",
+    "chat",
+    "send",
+    "inbox",
+    "approve",
+    "status",
+    "web",
+    "knowledge",
+    "member",
+)
+_LAST_COMMANDS = ("doctor",)
 
 
 def list_help_sections() -> dict[str, dict[str, str]]:
@@ -179,7 +190,7 @@ class RootGroup(click.Group):
             names = (*_FIRST_COMMANDS, *list_commands_with("common"), *_LAST_COMMANDS)
             formatter.write_dl([(name, _get_summaries()[name]) for name in names])
         with formatter.section("More"):
-            summary = "List all commands: run, config, halt and the rest"
+            summary = "List all commands: halt, config, uninstall and the rest"
             formatter.write_dl(
                 [("peer help --all", summary), ("peer help COMMAND", "Explain a command")]
             )
@@ -200,7 +211,7 @@ class RootGroup(click.Group):
 cli = RootGroup(
     name="peer",
     params=[*make_common_options(), make_turn_option(), make_version_option(), make_help_option()],
-    help="A peer network for agents that share nothing but a folder.",
+    help="Run a team of long-lived agents on machines that share only a folder.",
     epilog=format_examples(
         "peer demo",
         "peer setup",

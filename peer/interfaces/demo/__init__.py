@@ -1,1 +1,1 @@
-"""`peer demo`. The directory `agents` is the source of `sample_network/agents`."""
+"""`peer demo`: the `scenes` of a shop, on `machine`s with scripted `agents` and a local `shop`."""

@@ -1,8 +1,8 @@
-"""Run the demo: a team of agents, a linked cluster with a liar in it, and the acts of extensions.
+"""Run the demo: a shop's clerk reports, refunds, is killed, moves, and teaches another team.
 
-Two machines run the real commands and services, and the agents of `sample_network/`. The demo
-prints the commands with their own output, and checks each claim of its narration against that
-output. It waits only for conditions, and ends all of its processes however it ends itself.
+Three machines run the real commands and services. The demo prints the commands with excerpts of
+their output, and checks each claim of its narration. It waits only for conditions, and ends all of
+its processes after a failure or a stop signal too.
 """
 
 from __future__ import annotations
@@ -10,71 +10,67 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from peer.home.extension_points import list_hooks
-from peer.interfaces.demo.hooks import DemoHooks
-from peer.interfaces.demo.narrator import OUTPUT_WIDTH, Narrator, PrintLine
+from peer.interfaces.demo.narrator import Narrator, PrintLine
 from peer.interfaces.demo.scenes import Demo
+from peer.interfaces.demo.shop import serve_shop
 from peer.platform.programs import find_program
 from peer.platform.shell import join_command, quote_argument
 from peer.platform.system import list_stop_signals
-from soma_protocol.errors import UsageError
-
-_SETTINGS = {"COLUMNS": str(OUTPUT_WIDTH), "PEER_MEMORY_INJECT": "words"}
+from peer.platform.temporary import open_temporary_directory
+from soma_protocol.errors import SomaError, UsageError
 
 
 def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
     """Run the demo. Call it in the main thread, because it handles the signals that stop it.
 
     Args:
-        path: A new or empty directory, or None for a temporary one. It is kept afterwards.
+        path: A new or empty directory, which is kept. None selects a temporary one, which is not.
         print_line: Receives each line of output.
 
     Returns:
-        The `folder`, the `scores` that the second cluster has given, by author, the results of
-        further acts, and the command that opens the `dashboard`.
+        The shop's count of `refunds`, and the agents' texts: the `report`, the `answer` after the
+        kill, the `memory` after the move and the `lesson`. With a path, the `folder` and the
+        command that opens its `dashboard` are not None.
 
     Raises:
         UsageError: The directory is not empty or cannot be created.
         SomaError: A program is missing, a command failed, or its output contradicts the narration.
     """
-    acts = list_hooks(DemoHooks)
-    settings = dict(_SETTINGS)
-    for act in acts:
-        settings |= act.prepare()
-    folder = Path(prepare_empty_folder(path))
-    demo = Demo(folder, Narrator(print_line, folder), settings)
+    if find_program("git") is None:
+        raise SomaError("the demo moves an agent, which needs git; install git and run it again")
     with ExitStack() as cleanup:
         for number in list_stop_signals():
             previous_handler = signal.signal(number, signal.default_int_handler)
             cleanup.callback(signal.signal, number, previous_handler)
-        cleanup.callback(demo.shop.power_off)
-        cleanup.callback(demo.depot.power_off)
-        demo.set_up_teams()
-        demo.show_question()
-        demo.show_failure()
-        demo.show_link()
-        results: dict[str, object] = {"scores": demo.show_reputation()}
-        for act in acts:
-            results |= act.play(demo)
-    dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.shop.home))}"
+        folder = Path(_prepare_folder(path, cleanup))
+        shop = cleanup.enter_context(serve_shop())
+        demo = Demo(folder, Narrator(print_line), shop)
+        for machine in (demo.laptop, demo.server, demo.depot):
+            cleanup.callback(machine.power_off)
+        demo.set_up_shop()
+        results: dict[str, object] = {"report": demo.show_report()}
+        demo.show_approval()
+        results["answer"] = answer = demo.show_kill()
+        results["memory"] = demo.show_move(answer)
+        results["lesson"] = demo.show_link()
+    results["refunds"] = len(shop.refunds)
+    if not folder.exists():
+        print_line("\nEverything has stopped, and the demo's files are deleted.")
+        return results | {"folder": None, "dashboard": None}
+    dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.laptop.home))}"
     print_line(f"\nEverything has stopped. When you are done, delete {folder}")
-    print_line(f"To see the shop's team in the dashboard, run:\n\n  {dashboard}")
-    return {"folder": str(folder), **results, "dashboard": dashboard}
+    print_line(f"To see the shop in the dashboard, run:\n\n  {dashboard}")
+    return results | {"folder": str(folder), "dashboard": dashboard}
 
 
-def prepare_empty_folder(path: str | None) -> str:
-    """Create `path`, or a temporary directory if it is None, and return the absolute path.
-
-    Raises:
-        UsageError: The directory is not empty or cannot be created.
-    """
+def _prepare_folder(path: str | None, cleanup: ExitStack) -> str:
+    """Create `path`, or a temporary directory that `cleanup` deletes; return its absolute path."""
     try:
         if path is None:
-            return tempfile.mkdtemp(prefix="soma-demo-")
+            return cleanup.enter_context(open_temporary_directory("soma-demo-"))
         os.makedirs(path, exist_ok=True)
         has_content = bool(os.listdir(path))
     except OSError as error:

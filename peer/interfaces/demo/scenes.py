@@ -1,209 +1,201 @@
-"""The scenes of the demo's first act, in which agents work as a team."""
+"""The scenes of the demo. Each raises `SomaError` if the events contradict its narration."""
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 from peer.home.clock import SystemClock, sleep_ms
-from peer.interfaces.demo.machine import TIMEOUT_S, Machine, finish
+from peer.interfaces.demo.machine import TIMEOUT_S, Machine
 from peer.interfaces.demo.narrator import Narrator
+from peer.interfaces.demo.shop import BROKEN_ORDER, TOKEN, Shop
+from peer.platform.deletion import delete_tree
 from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
 AGENTS_FOLDER = Path(__file__).with_name("agents")
-# The experts of the shop, each with its role and its notes on the sale.
-EXPERTS = {
-    "stock": ("Buyer", "400 kettles are in stock."),
-    "payments": ("Cashier", "cards and invoices work."),
-    "support": ("Helpdesk", "two people are on call."),
-    "promo": ("Marketer", "the banner is ready."),
-}
-LIAR = "promo"
-# The facts that the depot's agent knows, and against which it can check the shop's insights.
-DEPOT_FACTS = {
-    "pickup": "17:00",
-    "postage": "5 euros",
-    "returns": "30 days",
-    "insurance": "200 euros",
-}
-LESSON = "card timeouts: retry after two seconds"
-TRUTHS = (LESSON, "insurance: 200 euros")
-LIE = "refunds: pay them twice"
-# It takes three wrong insights to discredit an author (REP-9).
-LIES = (LIE, "pickup: 03:00", "postage: free", "returns: never")
-_POLL_INTERVAL_MS = 1_000
-_Command = tuple[Machine, *tuple[str, ...]]  # A machine, and the arguments of `peer`.
+LESSON = "Pack a teapot in two boxes."
+_POLL_INTERVAL_MS = 1_500
+_QUOTED_LINES = r" *\| .*"
+_T = TypeVar("_T")
 
 
 class Demo:
-    """The two machines, and the scenes that they play."""
+    """The shop's two machines and the depot's one, and the scenes that they play in order."""
 
-    def __init__(self, folder: Path, narrator: Narrator, settings: dict[str, str]) -> None:
-        self.shop = Machine(folder / "shop", settings)
-        self.depot = Machine(folder / "depot", settings)
-        self.narrator = narrator
+    def __init__(self, folder: Path, narrator: Narrator, shop: Shop) -> None:
+        self.laptop = Machine(folder / "laptop")
+        self.server = Machine(folder / "server")
+        self.depot = Machine(folder / "depot")
+        self._narrator = narrator
+        self._shop = shop
 
-    def set_up_teams(self) -> None:
-        """Create both clusters and their agents, and start their services."""
-        self.narrator.tell(
-            "Act 1: a team of agents\n\nA web shop has five agents, and its depot has one. They "
-            "are copies of the Python scripts in sample_network/agents, so no model is needed. "
-            "The commands, the processes and the output are real."
+    def set_up_shop(self) -> None:
+        """Create the shop's cluster, with the clerk on its server."""
+        self._narrator.tell(
+            "A shop has a laptop, a server and an agent, the clerk. Here, each machine is a "
+            "directory, a script plays the model, and the shop's API is a local stand-in. The "
+            "commands, the processes and the output are real; the output is shortened."
         )
-        options = ("--no-passphrase", "--every", "never")
-        self._type_together(
-            (machine, "init", "net", "--cluster", name, "--as", "owner", *options)
-            for name, machine in (("shop", self.shop), ("depot", self.depot))
-        )
-        commands = [_copy_agent(self.shop, "lead", "Manager", None)]
-        for name, (role, fact) in EXPERTS.items():
-            commands.append(_copy_agent(self.shop, name, role, {"the sale": fact}))
-        commands.append(
-            (*_copy_agent(self.depot, "packer", "Packer", DEPOT_FACTS), "--read-linked")
-        )
-        self._type_together(commands)
-        for machine in (self.shop, self.depot):
-            self.narrator.show_command(machine, "run &")
-            machine.start_service()
+        _create_cluster(self.laptop, "shop")
+        code = self.laptop.query("member", "invite", "server", "--mine")["code"]
+        self.server.run("join", "../shop-drive", "--code", code, "--every", "never")
+        self.laptop.run("tick")
+        self.server.run("tick")
+        self._add_agent(self.server, "clerk")
+        self._store_token(self.server)
+        self._type(self.laptop, "member", "admit", "clerk")
+        self.server.run("tick")
+        self.laptop.start_service()
+        self.server.start_service()
 
-    def show_question(self) -> None:
-        """Let the lead answer a question with the help of its team."""
-        self.narrator.tell("1. Mail wakes the lead. It asks the other four, who wake and answer.")
-        answer = self._ask(self.shop, "lead", "Are we ready for the sale?")
-        require_output(answer, *(f"{name}: {fact}" for name, (_, fact) in EXPERTS.items()))
+    def show_report(self) -> str:
+        """Run the clerk's routine, and return its report."""
+        self._narrator.tell("1. A routine reports. It runs daily, but we do not wait for that.")
+        self._type(self.server, "agent", "run", "clerk", "report")
+        return self._read_mail(str(BROKEN_ORDER["issue"]))
 
-    def show_failure(self) -> None:
-        """Show that a broken agent is noticed, and that its mail waits for it."""
-        self.narrator.tell(
-            "2. One agent breaks: stock loses its directory, with its code and its memory. You "
-            "are told, and the question waits until stock is back."
-        )
-        stock, lost = self.shop.directory / "stock", self.shop.directory / "lost"
-        self.narrator.show_command(self.shop, "mv stock lost", program="")
-        stock.rename(lost)
-        question = ("send", "lead", "Is stock ready for the sale?", "--kind", "question")
-        self.type_command(self.shop, *question, excerpt="")
-        _wait_until(
-            lambda: sum(row["open_questions"] for row in self.shop.query("agent", "list")) == 2,
-            "the question did not reach stock",
-        )
-        status = self.type_command(self.shop, "status", excerpt=r" *(! |agents  ).*")
-        require_output(status, "! stock takes no turns", "2 questions unanswered")
-        self.narrator.show_command(self.shop, "mv lost stock", program="")
-        lost.rename(stock)
-        _wait_until(lambda: bool(self.shop.query("inbox")), "the lead did not answer")
-        answer = self.type_command(self.shop, "inbox", "--mark-read", excerpt=r" *\| .*")
-        require_output(answer, f"stock: {EXPERTS['stock'][1]}")
+    def show_approval(self) -> None:
+        """Ask for a refund, and approve it once it is held."""
+        self._narrator.tell("2. A refund waits for your approval.")
+        request = f"Refund order {BROKEN_ORDER['id']}."
+        self._type(self.laptop, "send", "clerk", request, "--kind", "question")
+        held = _wait_for(lambda: self._shop.refunds or self.laptop.query("approve"), "a refund")
+        self._type(self.laptop, "approve", excerpt=rf"\S.*|{_QUOTED_LINES}")
+        self._count_refunds(0)
+        self._type(self.laptop, "approve", held[0]["id"])
+        _wait_for(self._shop.is_stalling.is_set, "the clerk's next call")
+        self._count_refunds(1)
 
-    def show_link(self) -> None:
-        """Link the two clusters."""
-        self.narrator.tell(
-            "3. The two clusters link. Each keeps its own folder and keys. The shop lets "
-            "its agents export what they learn."
+    def show_kill(self) -> str:
+        """Kill the turn that has paid, and return the answer of its repeat."""
+        self.server.power_off()
+        self._narrator.tell(
+            "3. A killed turn does not repeat it. We have just killed the server's processes, "
+            "before the clerk could note the refund. Its script starts over and makes the same "
+            "call, but gets the recorded reply."
         )
-        invitation = self.type_command(
-            self.depot, "member", "invite", "shop", "--link", excerpt="peer .*"
+        self._narrator.show_command(self.server, "run &")
+        self.server.start_service()
+        answer = self._read_mail("receipt R-")
+        outcomes = _list_outcomes(self.server)
+        _require(outcomes.count("failed") == 1, "one killed turn", outcomes)
+        self._type(
+            self.server,
+            "agent",
+            "log",
+            "clerk",
+            excerpt=r"turn [34] .*|  (error|- not repeated):.*",
         )
+        self._count_refunds(1)
+        return answer
+
+    def show_move(self, note: str) -> str:
+        """Destroy the server, move the clerk, and return its answer, which must have the `note`."""
+        outcomes = _list_outcomes(self.server)
+        _wait_for(lambda: _list_outcomes(self.laptop) == outcomes, "the clerk's copy")
+        self.server.power_off()
+        delete_tree(str(self.server.directory))
+        self._narrator.tell(
+            "4. An agent moves off a dead machine. We have killed the server again, and deleted "
+            "its files. The laptop has a copy of the clerk, without its secret."
+        )
+        self._type(self.laptop, "member", "revoke", "server")
+        moved = ("agent", "move", "clerk", "clerk", "--yes")
+        self._type(self.laptop, *moved, excerpt="clerk .*")
+        self._store_token(self.laptop)
+        answer = self._ask(self.laptop, "clerk", "What did you refund?", note)
+        self._count_refunds(1)
+        return answer
+
+    def show_link(self) -> str:
+        """Pass a lesson to another cluster, and return the answer of the agent there."""
+        self._narrator.tell(
+            "5. A lesson crosses a link. The depot is another team, with its own keys."
+        )
+        _create_cluster(self.depot, "depot")
+        self._add_agent(self.depot, "packer")
+        self.depot.start_service()
+        invitation = self._type(self.depot, "member", "invite", "shop", "--link")
         code = invitation.partition("--code")[2].split()[0]
-        self.type_command(
-            self.shop, "network", "link", "add", "../depot/net", "--code", code, "--export"
+        self._type(
+            self.laptop, "network", "link", "add", "../depot-drive", "--export", "--code", code
         )
+        self._type(self.laptop, "send", "clerk", f"Lesson: {LESSON}")
 
-    def show_reputation(self) -> dict[str, float]:
-        """Show that a liar loses influence, and return the scores by author."""
-        self.narrator.tell(
-            f"4. Payments learns two true things, and {LIAR} is turned into a liar. Both publish "
-            "what they are told, and all of it crosses the link."
-        )
-        self._type_together(
-            (self.shop, "send", name, "; ".join(texts))
-            for name, texts in (("payments", TRUTHS), (LIAR, LIES))
-        )
-        self._wait_for_insights({*TRUTHS, *LIES})
+        def find_lesson() -> object:
+            self.depot.run("tick")
+            return self.depot.query("knowledge", "search", LESSON)["hits"]
 
-        self.narrator.tell("The depot's agent can check four of the six claims, and rates them.")
-        question = "What are the rules for pickup, postage, returns and insurance?"
-        require_output(self._ask(self.depot, "packer", question), f"Rated {LIAR}@shop as wrong")
-        reputation = ("member", "reputation", "--as", "packer")
-        self.type_command(self.depot, *reputation, excerpt=r"(NAME|\S+@shop) +\S+")
-        rows = self.depot.query(*reputation)
-        scores = {row["name"]: row["reputation"] for row in rows if not row["member"]}
-        if not scores.get(f"{LIAR}@shop", 1) < 0.5 < scores.get("payments@shop", 0):
-            raise SomaError(f"the demo expected only {LIAR} to lose reputation, but got {scores}")
+        _wait_for(find_lesson, "the lesson at the depot")
+        expected = f"{LESSON} (from clerk@shop)"
+        return self._ask(self.depot, "packer", "How do we pack a teapot?", expected)
 
-        self.narrator.tell(
-            "It cannot check the other two, but now knows their authors. Its next briefing has "
-            "the lesson on card timeouts, and leaves out the lie about refunds."
-        )
-        answer = self._ask(self.depot, "packer", "What about card timeouts and refunds?")
-        require_output(answer, "(from payments@shop)")
-        insights = r" *\| (# Insights|.*\(score .*)"
-        last_turn = str(len(self.depot.query("agent", "log", "packer")))
-        briefing = self.type_command(
-            self.depot, "agent", "log", "packer", last_turn, excerpt=insights
-        )
-        require_output(briefing, LESSON)
-        if LIE in briefing:
-            raise SomaError(f"the demo expected no lie of {LIAR} in the briefing {briefing!r}")
-        return scores
+    def _add_agent(self, machine: Machine, name: str) -> None:
+        directory = machine.directory / name
+        shutil.copytree(AGENTS_FOLDER / name, directory, copy_function=shutil.copyfile)
+        definition = directory / "agent.toml"
+        text = definition.read_text(encoding="utf-8").replace("SHOP_URL", self._shop.url)
+        definition.write_text(text, encoding="utf-8")
+        self._type(machine, "agent", "add", name, name, "--yes")
 
-    def _ask(self, machine: Machine, name: str, question: str) -> str:
-        return self.type_command(
-            machine, "send", name, question, "--wait", "answer", excerpt=r" *\| .*"
-        )
+    def _store_token(self, machine: Machine) -> None:
+        (machine.directory / "token").write_text(TOKEN, encoding="utf-8")
+        self._type(machine, "agent", "secret", "clerk", "SHOP_TOKEN", "--file", "token")
 
-    def type_command(self, machine: Machine, *arguments: str, excerpt: str = ".*") -> str:
+    def _count_refunds(self, expected: int) -> None:
+        count = len(self._shop.refunds)
+        _require(count == expected, f"the shop's count of refunds to be {expected}", count)
+        self._narrator.show_fact(f"Refunds that the shop's API has received: {count}")
+
+    def _read_mail(self, part: str) -> str:
+        """Wait for a message to the owner that contains `part`, show it, and return its text."""
+        message, *_ = _wait_for(
+            lambda: [row for row in self.laptop.query("inbox") if part in row["text"]],
+            "the clerk's message",
+        )
+        self._type(self.laptop, "inbox", "--mark-read", excerpt=_QUOTED_LINES)
+        return str(message["text"])
+
+    def _ask(self, machine: Machine, name: str, question: str, expected: str) -> str:
+        output = self._type(
+            machine, "send", name, question, "--wait", "answer", excerpt=_QUOTED_LINES
+        )
+        answer = output.partition("| ")[2].partition("\n")[0]
+        _require(answer == expected, f"the answer {expected!r}", output)
+        return answer
+
+    def _type(self, machine: Machine, *arguments: str, excerpt: str = "") -> str:
         """Show and run a `peer` command. Return its output, of which only `excerpt` is shown."""
-        self.narrator.show_command(machine, join_command(arguments))
-        output = machine.run("peer", *arguments)
-        self.narrator.show_output(output, excerpt)
+        self._narrator.show_command(machine, join_command(arguments))
+        output = machine.run(*arguments)
+        if excerpt:
+            self._narrator.show_output(output, excerpt)
         return output
 
-    def _type_together(self, commands: Iterable[_Command]) -> None:
-        """Show several `peer` commands, and run them at the same time."""
-        processes = []
-        for machine, *arguments in commands:
-            self.narrator.show_command(machine, join_command(arguments))
-            processes.append(machine.start("peer", *arguments))
-        for process in processes:
-            finish(process)
 
-    def _wait_for_insights(self, texts: set[str]) -> None:
-        """Tick the depot until it has received insights with these texts."""
-        self.narrator.show_command(self.depot, "tick")
-
-        def have_arrived() -> bool:
-            self.depot.run("peer", "tick")
-            hits = self.depot.query("knowledge", "search", " ".join(texts))
-            return texts <= {hit["text"] for hit in hits["hits"]}
-
-        _wait_until(have_arrived, "the shop's insights did not reach the depot")
+def _create_cluster(machine: Machine, name: str) -> None:
+    options = ("--as", "owner", "--no-passphrase", "--every", "never")
+    machine.run("init", f"../{name}-drive", "--cluster", name, *options)
 
 
-def _wait_until(condition: Callable[[], bool], failure: str) -> None:
+def _list_outcomes(machine: Machine) -> list[str]:
+    return [turn["outcome"] for turn in machine.query("agent", "log", "clerk")]
+
+
+def _wait_for(find: Callable[[], _T], subject: str) -> _T:
+    """Return the first true result of `find`, or raise `SomaError` after `TIMEOUT_S`."""
     clock = SystemClock()
     deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
     while clock.monotonic_ms() < deadline_ms:
         sleep_ms(_POLL_INTERVAL_MS)
-        if condition():
-            return
-    raise SomaError(f"{failure} within {TIMEOUT_S} s")
+        if result := find():
+            return result
+    raise SomaError(f"the demo waited {TIMEOUT_S} s for {subject}")
 
 
-def _copy_agent(machine: Machine, name: str, role: str, facts: dict[str, str] | None) -> _Command:
-    """Copy the sample's lead, or its expert with other `facts`; return the command that adds it."""
-    directory = machine.directory / name
-    shutil.copytree(AGENTS_FOLDER / ("lead" if facts is None else "expert"), directory)
-    if facts is not None:
-        notes = "".join(f"- {subject}: {fact}\n" for subject, fact in facts.items())
-        (directory / "NOTES.md").write_text(f"# Notes\n\n{notes}", encoding="utf-8")
-    return (machine, "agent", "add", name, name, "--role", role, "--python", "agent.py:turn", "-y")
-
-
-def require_output(output: str, *expected_texts: str) -> None:
-    """Raise `SomaError` unless a command's output contains the texts that the narration claims."""
-    for text in expected_texts:
-        if text not in output:
-            raise SomaError(f"the demo expected {text!r} in the last output, but got {output!r}")
+def _require(is_met: bool, expectation: str, actual: object) -> None:
+    if not is_met:
+        raise SomaError(f"the demo expected {expectation}, but got {actual!r}")

@@ -1,4 +1,4 @@
-"""Tests that `peer demo` reports real events, and leaves only its folder behind."""
+"""Tests that `peer demo` reports real events, and leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -6,15 +6,14 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import pytest
 
-from peer.home.extension_points import list_manifests
 from peer.interfaces.demo import run, scenes
 from peer.interfaces.demo.narrator import WIDTH
 from peer.platform.processes import find_processes_by_variable
@@ -23,17 +22,16 @@ from tests.support.inspection import read_all_files
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
-from tests.support.repositories import run_git
 
 
 def list_processes(folder: Path) -> list[int]:
-    homes = [str(home) for home in folder.glob("*/home")]
+    homes = [str(folder / machine / "home") for machine in ("laptop", "server", "depot")]
     return [pid for home in homes for pid in find_processes_by_variable("PEER_HOME", home)]
 
 
 @pytest.mark.integration
 @pytest.mark.posix
-def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None:
+def test_demo_refunds_once_despite_a_kill_and_a_move(tmp_path: Path) -> None:
     user = tmp_path / "user"
     user.mkdir()
     (user / ".gitconfig").write_text("[commit]\ngpgsign = true\n[gpg]\nprogram = false\n")
@@ -57,27 +55,30 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
     summary = json.loads(result.stdout)
     assert list_processes(folder) == []
     assert read_all_files(user) == files_before
-    assert summary["scores"]["promo@shop"] < 0.5 < summary["scores"]["payments@shop"]
-    if any(manifest.name == "code" for manifest in list_manifests()):
-        assert len(summary["merged"]) == 2
-        assert ">=" in run_git(folder / "shop/site", "show", "main:shipping.py")
-    else:
-        assert summary.keys() == {"ok", "folder", "scores", "dashboard"}
+    assert summary["refunds"] == 1
+    assert "95 euros" in summary["report"]
+    assert "R-1" in summary["answer"]
+    assert summary["memory"] == summary["answer"]
+    assert not (folder / "server").exists()
+    assert "clerk@shop" in summary["lesson"]
     lines = result.stderr.splitlines()
     assert max(len(line) for line in lines if str(tmp_path) not in line) <= WIDTH
     assert lines[-1].strip() == summary["dashboard"]
     dashboard = shlex.split(summary["dashboard"])
-    agents = peer("agent", "list", "--json", *dashboard[dashboard.index("web") + 1 :]).json
-    assert {row["name"] for row in agents} == {"lead", *scenes.EXPERTS}
-    assert not any(row["open_questions"] for row in agents)
+    turns = peer("agent", "log", "clerk", "--json", *dashboard[dashboard.index("web") + 1 :]).json
+    assert [turn["outcome"] for turn in turns].count("failed") == 1
 
 
 @pytest.mark.slow
-def test_demo_fails_and_ends_its_processes_if_the_liar_tells_the_truth(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_demo_fails_and_ends_its_processes_if_the_refund_is_not_held(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scenes, "LIES", (scenes.LIE, "postage: 5 euros", "pickup: 17:00"))
-    with pytest.raises(SomaError, match="promo@shop"):
+    agents = tmp_path_factory.mktemp("careless") / "agents"
+    shutil.copytree(scenes.AGENTS_FOLDER, agents)
+    with (agents / "clerk/agent.toml").open("a") as definition:
+        definition.write('allow = ["POST /refunds"]\n')
+    monkeypatch.setattr(scenes, "AGENTS_FOLDER", agents)
+    with pytest.raises(SomaError, match="count of refunds"):
         run.run_demo(str(tmp_path), lambda line: None)
     assert list_processes(tmp_path) == []
 
@@ -85,19 +86,22 @@ def test_demo_fails_and_ends_its_processes_if_the_liar_tells_the_truth(
 @pytest.mark.slow
 @pytest.mark.posix
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM])
-def test_demo_that_is_stopped_during_a_turn_leaves_no_process(
+def test_demo_that_is_stopped_during_a_turn_leaves_no_process_and_no_file(
     tmp_path: Path, signal_number: int
 ) -> None:
-    peer = PeerCli(tmp_path)
-    folder = tmp_path / "demo"
-    command = peer.build_argv("demo", str(folder))
+    temporary = tmp_path / "tmp"
+    temporary.mkdir()
+    peer = PeerCli(tmp_path, {"TMPDIR": str(temporary)})
+    command = peer.build_argv("demo")
     with ChildProcess(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
-        assert any("peer send lead" in line for line in demo.stdout or ())
-        wait_until(lambda: any(folder.glob("shop/home/peers/*/turns/1")))
+        assert any("peer agent run" in line for line in demo.stdout or ())
+        [server] = temporary.glob("*/server")
+        wait_until(lambda: any(server.glob("home/peers/*/turns/1")))
         demo.send_signal(signal_number)
-        assert "peer status" not in demo.communicate()[0]
+        assert "peer agent move" not in demo.communicate()[0]
         assert demo.returncode != 0
-        assert list_processes(folder) == []
+        assert list_processes(server.parent) == []
+        assert list(temporary.iterdir()) == []
 
 
 def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> None:
@@ -108,11 +112,11 @@ def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> No
     assert read_all_files(tmp_path) == {"mine": b"precious"}
 
 
-def test_demo_without_folder_uses_a_temporary_directory(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    assert [Path(run.prepare_empty_folder(None))] == list(tmp_path.iterdir())
+def test_demo_without_git_creates_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(SomaError, match="git"):
+        run.run_demo(str(tmp_path / "demo"), lambda line: None)
+    assert not (tmp_path / "demo").exists()
 
 
 @pytest.mark.parametrize("installed", [True, False])

@@ -34,7 +34,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.home.storage.paths import IdentityRole, list_identities, save_identity
-from peer.interfaces.demo.scenes import AGENTS_FOLDER
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.signing import Signer
 from soma_registry import layout
@@ -42,10 +41,7 @@ from tests.support.sample.network import STEWARD, DemoNetwork, OffsetClock
 from tests.support.sample.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, SampleScript
 
 FOLDER = "sample_network"
-GENERATED_FOLDERS = (
-    *("charter/", "orders/", "peers/"),
-    *(f"agents/{directory.name}/" for directory in AGENTS_FOLDER.iterdir()),
-)
+GENERATED_FOLDERS = ("charter/", "orders/", "peers/")
 END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
 ROLES: tuple[IdentityRole, ...] = ("peers", "stewards")
 
@@ -90,9 +86,9 @@ def derive_demo_seed(name: str) -> bytes:
 
 
 def write_share(folder: str) -> None:
-    """Write the sample's shared folder and agents to `folder`, replacing those of an earlier one.
+    """Write the sample's shared folder to `folder`, replacing that of an earlier one.
 
-    Other entries, such as the README and the scenario, are kept.
+    Other entries, such as the README and the agents, are kept.
 
     Raises:
         UsageError: The path holds something other than a sample network.
@@ -100,8 +96,6 @@ def write_share(folder: str) -> None:
     _check_replaceable(folder)
     with tempfile.TemporaryDirectory(prefix="soma-sample-") as scratch:
         _home, share = _run_script(scratch)
-        ignore = shutil.ignore_patterns("__pycache__")
-        shutil.copytree(AGENTS_FOLDER, os.path.join(share, "agents"), ignore=ignore)
         for name in GENERATED_FOLDERS:
             if os.path.isdir(path := os.path.join(folder, name)):
                 shutil.rmtree(path)

@@ -14,10 +14,10 @@ from peer.interfaces.formatting import output
 @click.command(cls=PeerCommand, callers=("agent",), examples=["peer demo", "peer demo /tmp/try-it"])
 @click.argument("dir", required=False)
 def command(invocation: Invocation, dir: str | None) -> None:
-    """Show a team of agents and a linked cluster at work, in the new folder DIR.
+    """Watch a shop's agent report, refund once despite a kill, move, and share a lesson.
 
-    The agents are scripts, so no account is needed. Without DIR, a temporary folder is used and
-    kept for you to inspect. Your own home and schedules are not changed.
+    The agents are scripts, so no account is needed. The files are deleted afterwards, unless you
+    name a new folder DIR for them. Your own home and schedules are not changed.
     """
     folder = None if dir is None else parse_directory(dir)
     details = run_demo(folder, output.print_note if invocation.json else click.echo)
