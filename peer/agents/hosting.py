@@ -125,6 +125,11 @@ class AgentPlan:
         """The agent's configuration so far, or None if it is new."""
         return self.request.previous
 
+    @property
+    def has_changes(self) -> bool:
+        """Whether there is anything for the user to confirm."""
+        return self.config != self.previous or not self.is_admitted
+
 
 @record
 class AgentRemoval:
@@ -294,7 +299,7 @@ def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]
     directory = plan.config.directory
     definition = plan.definition
     with lock_agents(host):
-        _check_unchanged(host, plan)
+        check_unchanged(host, plan)
         if plan.previous is None or plan.previous.directory != directory:
             check_directory(host, plan.name, directory)  # Another may have taken it.
             created_files = _prepare_directory(plan)
@@ -312,7 +317,7 @@ def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]
     return created_files, warnings
 
 
-def _check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
+def check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
     """Raise `SomaError` if storing a plan would undo an edit, or has become unsafe."""
     definition = plan.definition
     stored = None

@@ -166,9 +166,11 @@ def describe_connection(connection: Connection) -> Iterator[str]:
     """Yield an imperative phrase for a connection, its secrets and the calls that it allows."""
     name = connection.name
     kind = "API" if connection.url else "MCP server"
-    yield f"connect it to {name}, the {kind} {_describe_destination(connection)}"
+    yield f"connect it to {name}, the {kind} {describe_destination(connection)}"
     if keys := connection.secret_keys:
         yield f"give {name} the secret{'s' if keys[1:] else ''} {', '.join(keys)}"
+    if headers := ", ".join(f"`{header}: {value}`" for header, value in connection.headers):
+        yield f"send {name} {headers}"
     free = [*(["any GET"] if connection.url else []), *connection.allow]
     if free:
         yield f"let it call {name} unasked with {', '.join(free)}; ask you about other calls"
@@ -176,11 +178,14 @@ def describe_connection(connection: Connection) -> Iterator[str]:
         yield f"ask you before each call to {name}"
 
 
-def _describe_destination(connection: Connection) -> str:
+def describe_destination(connection: Connection) -> str:
+    """Return the words after "the server" that say where a connection's secrets go."""
     if not connection.mcp_command:
         return f"at {connection.url or connection.mcp_url}"
     hosts = f", which may reach {', '.join(connection.hosts)}" if connection.hosts else ""
-    return f"`{join_posix(connection.mcp_command)}`{hosts}"
+    # A variable can name the host of a local server, or change the code that it runs.
+    variables = "".join(f"{name}={join_posix([value])} " for name, value in connection.env)
+    return f"`{variables}{join_posix(connection.mcp_command)}`{hosts}"
 
 
 def list_connection_risks(connection: Connection) -> Iterator[str]:
@@ -204,12 +209,10 @@ def list_moved_secrets(
     """Yield a warning for each stored secret that a new configuration sends to a new place."""
     earlier = previous.connections if previous else ()
     for connection in config.connections:
-        destination = _describe_destination(connection)
+        destination = describe_destination(connection)
         for key in (key for key in connection.secret_keys if key in stored_keys):
-            # A variable can name the host of a local server, or change the code that it runs.
             if not any(
-                key in old.secret_keys
-                and (_describe_destination(old), old.env) == (destination, connection.env)
+                key in old.secret_keys and describe_destination(old) == destination
                 for old in earlier
             ):
                 yield f"the stored secret {key} goes to a NEW place: the server {destination}"

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
 from peer.agents.definition.connections import describe_connection, list_connection_risks
 from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.definition.paths import load_other_agents
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.agent_facts import describe_rights
 from peer.home.extension_points import list_hooks
@@ -67,6 +68,15 @@ def _describe_senders(config: AgentConfig) -> Iterator[str]:
     if ALL not in config.accept_from:
         which = "another" if config.accept_from else "a"
         yield f"hold back what {which} sandboxed agent writes, until you accept that agent"
+
+
+def list_accepting_agents(host: LocalPeer, name: str) -> list[str]:
+    """Return this machine's agents that have rights, and take messages from the agent `name`."""
+    return [
+        other_name
+        for other_name, other in load_other_agents(host, name).items()
+        if {ALL, name} & {*other.accept_from} and describe_rights(dump_agent_config(other))
+    ]
 
 
 def describe_routines(config: AgentConfig) -> Iterator[str]:

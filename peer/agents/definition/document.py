@@ -100,6 +100,13 @@ def build_definition(request: AgentRequest, applied: bytes | None) -> Definition
     )
 
 
+def uses_model(directory: str) -> bool:
+    """Return whether a directory's file leaves its turns to an engine, or raise `UsageError`."""
+    path = os.path.join(directory, DEFINITION_FILE)
+    values = parse_toml(path, decode_source(path, read_definition(directory)))
+    return values.keys().isdisjoint(("run", "python"))
+
+
 def rebuild_config(
     request: AgentRequest, previous: AgentConfig, applied: bytes, is_coming: Callable[[str], bool]
 ) -> tuple[AgentConfig, list[str]]:

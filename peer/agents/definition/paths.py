@@ -260,6 +260,19 @@ def check_unconfined_paths(
                 raise _make_rewrite_error(f"`{'.'.join(location)}` of {other_name}", path, name)
 
 
+def check_teammates(config: AgentConfig, teammates: Mapping[str, AgentConfig]) -> None:
+    """Raise `UsageError` if an agent uses the files of others, by name, that are not yet stored."""
+    folders = [*config.read_folders, *(each.watch for each in config.routines if each.watch)]
+    unconfined_paths = list(_list_unconfined_paths(config))
+    for name, other in teammates.items():
+        for folder in folders:
+            reserved = {other.directory: f"the directory of the agent {name}"}
+            _check_overlap(folder, reserved, "let that agent send the files")
+        for location, path in unconfined_paths:
+            if can_write(other, path):
+                raise _make_rewrite_error(f"`{'.'.join(location)}`", path, name)
+
+
 def _make_rewrite_error(subject: str, path: str, writer_name: str) -> UsageError:
     return UsageError(
         f"{subject} uses {path}, which the engine of {writer_name} can change from its sandbox",

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 import click
 
+from peer.home.secrets import MIN_DISTINCT_CHARS
 from peer.home.validation import check_utf8
 from peer.interfaces.formatting import output
 from peer.platform.encoding import decode_text
@@ -37,7 +38,7 @@ def confirm_changes(
     """Print changes and warnings on stderr, and return only if the user agrees.
 
     Args:
-        changes: Imperative phrases.
+        changes: Imperative phrases. An empty one separates groups.
         warnings: Facts that may change the user's decision.
         yes: Whether `--yes` was given.
         default: The answer that the Enter key gives.
@@ -53,7 +54,7 @@ def confirm_changes(
     output.print_note("This will:")
     for mark, lines in (("-", changes), ("!", warnings)):
         for line in lines:
-            output.print_note(wrapper.fill(f"  {mark} {shorten_paths(line)}"))
+            output.print_note(wrapper.fill(f"  {mark} {shorten_paths(line)}") if line else "")
     if yes:
         return
     if not is_terminal(sys.stdin):
@@ -62,10 +63,31 @@ def confirm_changes(
         raise click.ClickException("nothing was changed")
 
 
-def ask_secret(label: str, path: str | None) -> str:
-    """Read a secret from a file (`-` is stdin), or ask without echo. Raises `UsageError`."""
+def warn_if_unmaskable(name: str, secret: str) -> None:
+    """Print a warning if a secret of the agent `name` is too short to be found in replies."""
+    if len(secret) < MIN_DISTINCT_CHARS:
+        output.print_warning(
+            f"a secret of under {MIN_DISTINCT_CHARS} characters cannot be masked reliably, so "
+            f"{name} may see it if the service repeats it"
+        )
+
+
+def ask_secret(label: str, path: str | None, *, may_skip: bool = False) -> str:
+    """Read a secret from a file, or ask for it without echo.
+
+    Args:
+        label: The question.
+        path: The file, `-` for stdin, or None to ask.
+        may_skip: Whether the user may enter nothing, which returns "".
+
+    Raises:
+        UsageError: There is no terminal, or the value is unreadable or not text.
+    """
     if path in (None, "-") and is_terminal(sys.stdin):
-        value = str(click.prompt(f"{label} (not shown)", hide_input=True, err=True))
+        prompt, default = f"{label} (not shown)", "" if may_skip else None
+        value = str(click.prompt(prompt, default, hide_input=True, show_default=False, err=True))
+        if may_skip and not value.strip():
+            return ""
     elif path is None:
         raise UsageError("the secret cannot be asked for", "run this at a terminal, or give --file")
     else:

@@ -5,11 +5,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing
 
 from peer.agents.hosting import (
     AgentPlan,
     AgentRemoval,
+    check_unchanged,
     delete_agent,
     get_agent_folder,
     join_agent,
@@ -65,6 +67,28 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
     created_files, warnings = store_agent(host, plan)
     added = _start_agent(host, plan.name, signing, is_admitted=plan.is_admitted)
     return replace(added, created_files=created_files, warnings=warnings + added.warnings)
+
+
+def add_team(
+    host: LocalPeer, plans: Sequence[AgentPlan], signing: SigningSession | None
+) -> list[AddedAgent]:
+    """Call `add_agent` for each plan, unless any is out of date, and return the outcomes.
+
+    Raises:
+        SomaError: See `store_agent`. The earlier agents stay, and the error names the others.
+    """
+    for plan in plans:
+        check_unchanged(host, plan)
+    outcomes: list[AddedAgent] = []
+    for plan in plans:
+        try:
+            outcomes.append(add_agent(host, plan, None if plan.is_admitted else signing))
+        except SomaError as error:
+            remaining = ", ".join(each.name for each in plans[len(outcomes) :])
+            failure = SomaError(str(error), f"then repeat this command to finish {remaining}")
+            failure.exit_code = error.exit_code
+            raise failure from error
+    return outcomes
 
 
 def finish_move(

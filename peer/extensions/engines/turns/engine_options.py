@@ -87,8 +87,8 @@ def choose_default_engine(host: LocalPeer) -> str:
     if not usable:
         raise UsageError(
             "no engine is installed",
-            "install one that `peer agent engines` lists, or give --run COMMAND or --python "
-            "FILE:FUNCTION",
+            "install one that `peer agent engines` lists, or give a single agent --run COMMAND or "
+            "--python FILE:FUNCTION",
         )
     model = next((entry.model for entry in preferred if entry.engine == usable[0]), "")
     return f"{usable[0]}:{model}" if model else usable[0]

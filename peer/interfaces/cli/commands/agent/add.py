@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import click
@@ -14,11 +14,13 @@ from peer.agents.definition.description import (
     UNCONFINED_ANSWERS,
     describe_grants,
     describe_routines,
+    list_accepting_agents,
     list_risks,
 )
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_removal
+from peer.agents.teams import plan_team, read_team
 from peer.agents.workspace.omissions import list_omissions
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
@@ -33,13 +35,16 @@ from peer.interfaces.cli.hosts import open_host, open_steward
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.mcp_servers import ServerImport, finish_servers
 from peer.interfaces.cli.signing import passphrase_option
+from peer.interfaces.cli.teams import ask_missing_secrets, list_team_risks
 from peer.interfaces.formatting import output
-from peer.interfaces.installation.agents import AddedAgent, add_agent, remove_agent
+from peer.interfaces.installation.agents import AddedAgent, add_agent, add_team, remove_agent
 from peer.interfaces.parameters import parse_name
 from peer.platform.terminal import is_terminal
 from peer.service.tick.receiving import fetch_presence
-from soma_protocol.errors import HumanNeededError
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
+
+_TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
 
 
 @group.command(
@@ -50,10 +55,12 @@ from soma_protocol.records import replace
         'peer agent add backup ~/agents/backup --run ./check.sh --every "0 9 * * *"',
         "peer agent add echo ~/agents/echo --python agent.py:turn",
         "peer agent add research",
+        "peer agent add --team ~/shop",
     ],
 )
-@click.argument("name")
+@click.argument("name", required=False)
 @click.argument("directory", metavar="[DIR]", required=False)
+@click.option("--team", metavar="DIR", help="Add each subdirectory that has an agent.toml")
 @click.option("--role", metavar="TEXT", help="One line that says what the agent is for")
 @click.option("--run", metavar="COMMAND", help="Take turns with this shell command")
 @click.option("--python", metavar="FILE:FUNCTION", help="Take turns with this function")
@@ -96,8 +103,9 @@ from soma_protocol.records import replace
 def add_command(
     invocation: Invocation,
     *,
-    name: str,
+    name: str | None,
     directory: str | None,
+    team: str | None,
     import_mcp: bool,
     answer_unconfined: bool,
     yes: bool,
@@ -111,25 +119,92 @@ def add_command(
 
     The agent takes a turn when it has a message or a routine is due. Without --every, it also wakes
     every 6h if it has a goal or a HEARTBEAT.md. A command or a function runs without a sandbox.
+
+    --team takes the place of NAME and DIR. It asks once for all agents, and then for their missing
+    secrets. The engine, the sandbox and the budget can be set, for those that use a model.
     """
+    options = {key: value for key, value in given.items() if value not in (None, ())}
+    if team is not None:
+        if name is not None or import_mcp or options.keys() - _TEAM_OPTIONS:
+            raise UsageError(
+                "--team takes no name, and sets only the engine, the sandbox and the budget",
+                f"put anything else in an agent's {DEFINITION_FILE}",
+            )
+        _add_team(
+            invocation, team, options, passphrase_file, answer_unconfined=answer_unconfined, yes=yes
+        )
+        return
+    if name is None:
+        raise UsageError("no agent is named", "give NAME and DIR, or --team DIR")
     name = parse_name(name)
     directory = None if directory is None else parse_directory(directory)
     host = open_host(invocation, "add agents")
-    options = {key: value for key, value in given.items() if value not in (None, ())}
     plan = plan_agent(host, name, directory, options)
     imported = ServerImport(plan, is_wanted=import_mcp, yes=yes)
     if imported.chosen:
         tables = {server.name: server.table for server in imported.chosen}
         plan = plan_agent(host, name, directory, options | {"connections": tables})
-    if plan.config.needs_answer_confirmation:
-        plan = _confirm_unconfined_answers(plan, is_confirmed=answer_unconfined, yes=yes)
-    if plan.config != plan.previous or not plan.is_admitted:
+    plan = _confirm_unconfined_answers(plan, is_confirmed=answer_unconfined, yes=yes)
+    if plan.has_changes:
         changes = _describe_plan(host, plan)
         risks = [*imported.list_risks(), *_list_plan_risks(plan)]
         confirm_changes(changes, risks, yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
+    value = _finish_agent(plan, added, imported, yes=yes)
+    output.print_committed(invocation, value, lambda: _format_added([(plan, added)]))
+
+
+def _add_team(
+    invocation: Invocation,
+    directory: str,
+    options: dict[str, Any],
+    passphrase_file: str | None,
+    *,
+    answer_unconfined: bool,
+    yes: bool,
+) -> None:
+    """Take the steps of a single agent for all members, with one confirmation."""
+    directory = parse_directory(directory)
+    host = open_host(invocation, "add agents")
+    team = read_team(directory)
+    # With `yes`, these two steps ask nothing and grant nothing by themselves.
+    plans = [
+        _confirm_unconfined_answers(plan, is_confirmed=answer_unconfined, yes=True)
+        for plan in plan_team(host, team.members, options)
+    ]
+    imports = {plan.name: ServerImport(plan, is_wanted=False, yes=True) for plan in plans}
+    omissions = [*team.omissions]
+    if options and not any(plan.config.engines for plan in plans):
+        omissions.append("no agent of this team uses a model, so the options have no effect")
+    for omission in omissions:
+        output.print_warning(omission)
+    if changed := [plan for plan in plans if plan.has_changes]:
+        changes = [line for plan in changed for line in (*_describe_plan(host, plan), "")]
+        risks = [f"{plan.name}: {risk}" for plan in changed for risk in _list_plan_risks(plan)]
+        risks += list_team_risks(directory, plans)
+        confirm_changes(changes, risks, yes=yes, default=True, width=80)
+    is_admitted = all(plan.is_admitted for plan in plans)
+    signing = None if is_admitted else open_steward(invocation, host, passphrase_file)
+    record_user_environment(host)
+    outcomes = list(zip(plans, add_team(host, plans, signing), strict=True))
+    is_unattended = yes or invocation.json
+    if not is_unattended:
+        ask_missing_secrets(host, plans)
+    agents = [
+        _finish_agent(plan, added, imports[plan.name], yes=is_unattended, prefix=f"{plan.name}: ")
+        for plan, added in outcomes
+    ]
+    value = {"agents": agents, "omissions": omissions}
+    output.print_committed(invocation, value, lambda: _format_added(outcomes))
+
+
+def _finish_agent(
+    plan: AgentPlan, added: AddedAgent, imported: ServerImport, *, yes: bool, prefix: str = ""
+) -> dict[str, object]:
+    """Try a stored agent's servers, print its warnings after a prefix, and return its JSON."""
+    host, name = plan.request.host, plan.name
     servers = finish_servers(host, plan, imported, yes=yes)
     warnings = [*added.warnings, *imported.list_warnings()]
     omissions = list(map(str, list_omissions(plan.config)))
@@ -139,13 +214,13 @@ def add_command(
     missing_keys = plan.config.list_missing_keys(load_connection_secrets(plan.folder))
     warnings += (describe_missing_secret(name, key) for key in missing_keys)
     for warning in (*omissions, *warnings):
-        output.print_warning(warning)
-    value = dump_agent_config(plan.config) | {
+        output.print_warning(prefix + warning)
+    return dump_agent_config(plan.config) | {
         "name": name,
         "host": host.name,
         "reads_linked_insights": plan.config.reads_linked_insights,
         "answers_linked": plan.config.answers_linked,
-        "changed": plan.config != plan.previous or not plan.is_admitted,
+        "changed": plan.has_changes,
         "missing_secrets": missing_keys,
         "omissions": omissions,
         "servers": servers,
@@ -153,7 +228,6 @@ def add_command(
         "admit_command": added.admit_command,
         "created_files": added.created_files,
     }
-    output.print_committed(invocation, value, lambda: _format_added(plan, added))
 
 
 @group.command(
@@ -213,11 +287,13 @@ def remove_command(
 
 def _confirm_unconfined_answers(plan: AgentPlan, *, is_confirmed: bool, yes: bool) -> AgentPlan:
     """Return the plan with its runner confirmed, for which `--yes` is not enough (CAUSE-143)."""
+    if not plan.config.needs_answer_confirmation:
+        return plan
     if not is_confirmed:
         if yes or not is_terminal(sys.stdin):
             raise HumanNeededError(
-                f"nothing was changed, because {UNCONFINED_ANSWERS}",
-                "accept that with --answer-unconfined, or give --answer-linked 0",
+                f"{plan.name}: nothing was changed, because {UNCONFINED_ANSWERS}",
+                "accept that with --answer-unconfined, or set answer_linked = 0 in agent.toml",
             )
         change = f"let {plan.name} answer linked clusters without a sandbox"
         confirm_changes([change], [UNCONFINED_ANSWERS], yes=False, default=False, width=80)
@@ -250,11 +326,29 @@ def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
     if any(locate_formats(definition.content.decode(errors="replace"))):
         yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
     yield from list_moved_secrets(plan.config, plan.previous, load_connection_secrets(plan.folder))
+    if plan.previous is None and plan.config.has_sandbox:
+        for name in list_accepting_agents(plan.request.host, plan.name):
+            yield f"it can use the rights of your agent {name}, whose `accept_from` covers it"
     yield from list_risks(plan.config)
 
 
-def _format_added(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
-    """Yield the agent's state and the next step."""
+def _format_added(outcomes: Sequence[tuple[AgentPlan, AddedAgent]]) -> Iterator[str]:
+    """Yield the state of each agent, and the next step."""
+    for plan, added in outcomes:
+        yield from _format_state(plan, added)
+    for schedule in {added.schedule for _, added in outcomes if added.schedule}:
+        yield f"this machine now syncs {schedule}, which wakes its agents"
+    if commands := [added.admit_command for _, added in outcomes if added.admit_command]:
+        subject = "each" if commands[1:] else "it"
+        yield f"{subject} starts by itself once you run this where the steward's key is:"
+        yield from (f"  {command}" for command in commands)
+    else:
+        plans = [plan for plan, _ in outcomes]
+        partner = next((plan for plan in plans if plan.config.engines), plans[0])
+        yield f"next: peer chat {partner.name}"
+
+
+def _format_state(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
     name = plan.name
     if added.admit_command:
         yield f"{output.bold(name)} is waiting to be admitted"
@@ -267,10 +361,3 @@ def _format_added(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
         yield shorten_paths(f"wrote {files} in {plan.config.directory}")
     elif plan.definition.original not in (b"", plan.definition.content):
         yield shorten_paths(f"edited {DEFINITION_FILE} in {plan.config.directory}")
-    if added.schedule:
-        yield f"this machine now syncs {added.schedule}, which wakes its agents"
-    if added.admit_command:
-        yield "it starts by itself once you run this where the steward's key is:"
-        yield f"  {added.admit_command}"
-    else:
-        yield f"next: peer chat {name}"

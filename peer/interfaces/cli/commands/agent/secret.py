@@ -14,10 +14,9 @@ from peer.agents.status import open_local_agents
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
-from peer.home.secrets import MIN_DISTINCT_CHARS
 from peer.home.storage.paths import expand_user_path
 from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.confirmation import ask_secret
+from peer.interfaces.cli.confirmation import ask_secret, warn_if_unmaskable
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.mcp_servers import log_in
 from peer.interfaces.formatting import output
@@ -78,7 +77,9 @@ def secret_command(
         elif not delete:
             value = ask_secret(f"Value of {key}", file)
             save_secret(agent, key, value)
-            _warn(name, key, value, users)
+            warn_if_unmaskable(name, value)
+            if not users:
+                output.print_warning(f"no connection of {name} names ${{{key}}} yet")
         elif not delete_secret(agent, key):
             raise NotFoundError(f"{name} has no secret {key}", f"see `peer agent show {name}`")
         for connection in users:
@@ -105,13 +106,3 @@ def _change_login(
         raise NotFoundError(f"{agent.name} has no login to {server.name}")
     for key in sorted(keys):
         delete_secret(agent, key)
-
-
-def _warn(name: str, key: str, value: str, users: list[str]) -> None:
-    if len(value) < MIN_DISTINCT_CHARS:
-        output.print_warning(
-            f"a secret of under {MIN_DISTINCT_CHARS} characters cannot be masked reliably, so "
-            f"{name} may see it if the service repeats it"
-        )
-    if not users:
-        output.print_warning(f"no connection of {name} names ${{{key}}} yet")
