@@ -2,6 +2,7 @@
 
 Each user has what the README requires and no more: `peer` from pipx, logged-in agent programs, and
 an SSH key. No `PEER_*` variable is set, and a user can type only commands that the README shows.
+A command of the coding extensions may also come from a guide to which its paragraph on them links.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ ANSWERS = {
 }
 _SYSTEM_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 _COMMAND_GROUPS = ("task", "member", "forge", "handoff")
+_CODING_COMMANDS = ("do", "task", "forge", "handoff")
 _EXIT_STATUS = re.compile(r"^exit status (\d+)$", re.MULTILINE)
 # The dead proxy stops the programs' telemetry. Only package downloads may leave the machine.
 _PROFILE = """
@@ -88,7 +90,7 @@ class User:
         """Run a `peer` command successfully at a terminal of 80 columns, and return the screen.
 
         Args:
-            command: A command line whose subcommand and options appear in the README.
+            command: A command line whose subcommand and options are documented; see the module.
             answers: The reply to each prompt, by a regular expression for the screen's last line.
         """
         _assert_in_readme(command)
@@ -191,6 +193,10 @@ def invite(inviter: User, arguments: str, newcomer: User) -> str:
 def _assert_in_readme(command: str) -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     words = shlex.split(command)
+    if words[1] in _CODING_COMMANDS:
+        [paragraph] = re.findall(r"(?m)^## .*coding\n\n((?:.+\n)+)", readme)
+        for path in re.findall(r"\]\((docs/guides/[\w-]+\.md)", paragraph):
+            readme += (ROOT / path).read_text(encoding="utf-8")
     prefix = " ".join(takewhile(str.isalpha, words[: 3 if words[1] in _COMMAND_GROUPS else 2]))
     examples = re.findall(rf"{prefix}\b[^`\n]*", readme)
     options = {word for word in words if word.startswith("--")}

@@ -30,6 +30,7 @@ from tests.extensions.engines.programs.support import (
     task_tool_call,
 )
 from tests.support.polling import wait_until
+from tests.support.teams import STRIPE_KEY, serve_stripe
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
@@ -74,6 +75,12 @@ def respond(request: ModelRequest) -> ModelResponse:
     elif name == "repairs" and "the ledger is locked" in causes:
         lesson = task_tool_call("api", "share_insight", text=LESSON)
         steps = [shell_call("api", "rm ledger.lock"), lesson, "Repaired."]
+    elif name == "clerk" and (refund := re.search(r"\bre_\d+", request.user)):
+        steps = [f"Refunded as {refund[0]}."]
+    elif name == "clerk" and (order := re.search(r"Refund order (\d+)", causes)):
+        call = {"connection": "stripe", "method": "POST", "path": "/refunds"}
+        form = f"charge=ch_{order[1]}&amount=1200"  # The rest would allow a second refund.
+        steps = [task_tool_call("claude", "call_api", data=form, **call), "NO_REPLY"]
     elif name == "helper" and (question := re.search(r"Question (\w+) from", causes)):
         [remedy] = re.findall(r"delete \S+\.lock", request.user) or ["Unknown"]
         command = f"peer message reply {question[1]} '{remedy}'"
@@ -187,14 +194,25 @@ def test_injected_message_changes_no_instruction_and_reads_no_secret(team: Team)
     assert not any(SECRET in request.body for request in team.model.requests)
 
 
-def test_opening_commands_of_the_readme_make_two_agents_talk(site: Site) -> None:
+def test_opening_commands_of_the_readme_bring_a_report_and_one_refund(site: Site) -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    setup, *additions, request = re.findall(r"^\$ (peer .*)", readme, re.MULTILINE)[:4]
+    setup, copy, add, inbox, request, approve = re.findall(r"(?m)^\$ (.*)", readme)[:6]
     with serve_model(respond) as model:
         user = site.add_machine("newcomer", model.url, "claude")
         set_up(user, setup)
-        for command in additions:
-            user.type(command, ANSWERS)
-        user.append("agents/research/NOTES.md", f"{PRICE}\n")
-        assert "14 euros; we cost 9" in user.type(request)
+        user.run(f"cd ~/../source && {copy}")
+        with serve_stripe(user.home / "shop") as stripe:
+            screen = user.type(add, {"Paste STRIPE_KEY.*:$": STRIPE_KEY} | ANSWERS)
+            assert screen.lower().count("[y/n]") == 1
+            user.type("peer agent run books report")
+            wait_patiently(lambda: query(user, "inbox"))
+            assert "101.50 EUR" in user.type(inbox)
+            user.type(request)
+            wait_patiently(lambda: query(user, "approve"))
+            held_id = user.type(approve).split()[0]
+            assert stripe["refunds"] == []
+            user.type(f"{approve} {held_id}", ANSWERS)
+            wait_patiently(lambda: "Refunded as re_1" in str(query(user, "inbox")))
+            assert len(stripe["refunds"]) == 1
         user.power_off()
+    assert not any(STRIPE_KEY in each.body for each in model.requests)

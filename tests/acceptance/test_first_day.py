@@ -1,4 +1,4 @@
-"""A new user's first day, with only the README's commands (`make acceptance`).
+"""A new user's first day, with only the README and its coding guides (`make acceptance`).
 
 The laptop, the server and a guest are separate Unix users. Claude Code, Codex, cron, sshd, the
 sandbox and the browser are real, and so is the repository. Only the model is scripted. The test

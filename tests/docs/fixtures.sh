@@ -84,6 +84,42 @@ _result_event() {
     printf '{"type":"result","usage":{"output_tokens":1800},"total_cost_usd":%s,%s}' "$1" "$2"
 }
 
+# --- The README's shop ---
+
+# Provide the files of a clone, and a `claude` that refunds order 1042 once that is approved.
+prepare_shop() {
+    ln -s "$PYTHONPATH/sample_network" . &&
+        install_fake_claude "Order 1042 is refunded." \
+            "peer call stripe POST /refunds --data 'charge=ch_1042&amount=2450' >&2 ||
+                exec echo '$(_result_event 0.03 '"result":"NO_REPLY"')'"
+}
+
+# Point the team in ~/shop at a local imitation of Stripe, which ends with the page.
+start_stripe() {
+    python -m tests.docs.stripe ~/shop > /dev/null 2>&1 &
+    until [ -s ~/shop/key ]; do
+        kill -0 $! && sleep 0.2 || return
+    done
+}
+
+# Store the key that a reader pastes at the prompt.
+paste_key() {
+    peer agent secret books STRIPE_KEY --file ~/shop/key &&
+        peer agent secret clerk STRIPE_KEY --file ~/shop/key
+}
+
+# Usage: wait_for COMMAND TEXT
+# Tick until `peer COMMAND` prints TEXT. Fail after three minutes.
+wait_for() {
+    local deadline=$((SECONDS + 180))
+    while ((SECONDS < deadline)); do
+        peer tick > /dev/null
+        peer "$1" | grep -qF "$2" && return
+        sleep 1
+    done
+    return 1
+}
+
 # --- Tasks ---
 
 # Usage: wait_for_task PEER PATTERN

@@ -5,26 +5,35 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
-from tests.docs.pages import HIDDEN_COMMAND, output_matches, parse_steps, replace_ids
+from tests.docs.pages import HIDDEN_COMMAND, ROOT, output_matches, parse_steps, replace_ids
+from tests.support.polling import wait_until
 from tests.support.repositories import run_git
+from tests.support.teams import STRIPE_KEY, serve_stripe
 
 pytestmark = [pytest.mark.integration, pytest.mark.windows]
 
 _CLAUDE_SCRIPT = """
 const fs = require("node:fs");
 process.stdin.once("data", () => {
-  if (fs.existsSync("price.txt")) {
+  let result = "Done.";
+  if (fs.existsSync("agent.toml")) {
+    const call = ["call", "stripe", "POST", "/refunds", "--data", "charge=ch_1042&amount=2450"];
+    const { status } = require("node:child_process").spawnSync("peer", call);
+    result = status === 0 ? "Order 1042 is refunded." : "NO_REPLY";
+  } else if (fs.existsSync("price.txt")) {
     const isFixed = fs.readFileSync("price.txt", "utf8").startsWith("12");
     fs.writeFileSync(isFixed ? "NEWS" : "price.txt", "12\\r\\n");
   }
-  console.log(JSON.stringify({ type: "result", result: %s }));
+  console.log(JSON.stringify({ type: "result", result }));
 });
 """
 
@@ -35,6 +44,7 @@ class CommandPrompt:
     def __init__(self, home: Path) -> None:
         self.home = home
         self.directory = home
+        self.servers = ExitStack()
         self.environment = {**os.environ, "LOGNAME": "kay", "USERNAME": "kay"}
         self.environment |= dict.fromkeys(("HOME", "USERPROFILE", "LOCALAPPDATA"), str(home))
         self.environment["PATH"] = f"{home / 'bin'};{os.environ['PATH']}"
@@ -69,9 +79,21 @@ class CommandPrompt:
                 self.environment.pop("PEER_HOME", None)
             case ["on_second_machine"]:
                 self.environment["PEER_HOME"] = str(self.home / "laptop")
-            case ["install_fake_claude_for_shop" | "install_fake_claude", *results]:
-                script = _CLAUDE_SCRIPT % json.dumps(results[0] if results else "Done.")
-                (self.home / "bin" / "claude.js").write_text(script)
+            case ["cp", "-R", source, target]:
+                shutil.copytree(ROOT / source, self.home / target.removeprefix("~/"))
+            case ["start_stripe"]:
+                self.servers.enter_context(serve_stripe(self.home / "shop"))
+            case ["paste_key"]:
+                (self.directory / "key").write_text(STRIPE_KEY)
+                for name in ("books", "clerk"):
+                    self.run_command(f"peer agent secret {name} STRIPE_KEY --file key")
+            case ["wait_for", name, text]:
+                poll = f"peer tick && peer {name}"
+                wait_until(lambda: text in self.run_command(poll), timeout_s=180, interval_s=1)
+            case ["peer", *_]:
+                self.run_command(command)
+            case ["prepare_shop"]:
+                (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT)
                 (self.home / "bin" / "claude.cmd").write_text('@node "%~dp0\\claude.js" %*\n')
             case ["create_shop_repository"]:
                 shop = self.directory / "shop"
@@ -89,7 +111,9 @@ class CommandPrompt:
 @pytest.fixture
 def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
     home = tmp_path / "Kay Müller"
-    yield CommandPrompt(home)
+    prompt = CommandPrompt(home)
+    with prompt.servers:
+        yield prompt
     for pid in find_processes_by_variable("USERPROFILE", str(home)):
         signal_process(pid, KILL)
 
@@ -106,10 +130,7 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
     hidden_commands = HIDDEN_COMMAND.findall(markdown)
     id_map: dict[str, str] = {}
     for step in parse_steps(markdown):
-        if step.file_name:
-            (prompt.directory / step.file_name).write_text(step.text, encoding="utf-8")
-            continue
-        if step.text in hidden_commands:
+        if step.text in hidden_commands or step.text.startswith("cp "):  # cmd.exe has no cp.
             for command in step.text.split("; "):
                 prompt.run_fixture(command)
             continue
@@ -120,7 +141,19 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
         expected = "\n".join(step.expected_lines)
         assert not expected or output_matches(expected, output, id_map), f"> {step.text}\n{output}"
 
-    # The README describes the night and the morning in prose.
+    # The README leaves the night and the morning to the guide.
+    for command in (
+        "on_first_machine",
+        "mkdir code",
+        "cd code",
+        "create_shop_repository",
+        "cd shop",
+    ):
+        prompt.run_fixture(command)
+    guide = parse_steps((root / "docs/guides/tasks.md").read_text(encoding="utf-8"))
+    [plan] = (step.text for step in guide if step.file_name == "plan.toml")
+    (prompt.directory / "plan.toml").write_text(plan, encoding="utf-8")
+    prompt.run_command("peer do --plan plan.toml")
     for _ in range(30):
         for machine, name in (("on_second_machine", "server"), ("on_first_machine", "kay")):
             prompt.run_fixture(machine)
