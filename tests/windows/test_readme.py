@@ -90,8 +90,6 @@ class CommandPrompt:
             case ["wait_for", name, text]:
                 poll = f"peer tick && peer {name}"
                 wait_until(lambda: text in self.run_command(poll), timeout_s=180, interval_s=1)
-            case ["peer", *_]:
-                self.run_command(command)
             case ["prepare_shop"]:
                 (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT)
                 (self.home / "bin" / "claude.cmd").write_text('@node "%~dp0\\claude.js" %*\n')
@@ -132,7 +130,8 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
     for step in parse_steps(markdown):
         if step.text in hidden_commands or step.text.startswith("cp "):  # cmd.exe has no cp.
             for command in step.text.split("; "):
-                prompt.run_fixture(command)
+                run = prompt.run_command if command.startswith("peer ") else prompt.run_fixture
+                run(command)
             continue
         command = step.text.replace("peer setup", "peer setup --yes")  # The reader confirms.
         if command.startswith("peer agent add"):
