@@ -15,6 +15,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 # The directory of each installed package in the repository.
 PACKAGES = {
@@ -107,6 +108,23 @@ def test_constraints_pin_every_dependency_without_urls_or_paths(root: Path) -> N
     pinned = {pin.split("==")[0].lower().replace("_", "-") for pin in pins}
     names = {line.split(">")[0].split("[")[0].lower() for line in requirements}
     assert names - {"soma-network"} <= set(pinned)  # An extra may include another one.
+
+
+def test_default_installation_does_not_require_numpy(root: Path) -> None:
+    project = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    pending = [(line, "") for line in project["dependencies"]]
+    required: set[tuple[str, str]] = set()
+    while pending:
+        line, extra = pending.pop()
+        requirement = Requirement(line)
+        if requirement.marker and not requirement.marker.evaluate({"extra": extra}):
+            continue
+        new = {(requirement.name.lower(), each) for each in ("", *requirement.extras)} - required
+        required |= new
+        for name, extra in new:
+            pending += [(line, extra) for line in importlib.metadata.requires(name) or ()]
+    assert ("markupsafe", "") in required  # Only jinja2 names it.
+    assert ("numpy", "") not in required
 
 
 @pytest.fixture(scope="module")

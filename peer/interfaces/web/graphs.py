@@ -1,6 +1,6 @@
 """Turn a directed graph into the boxes and arrows that `graph.html` renders as SVG.
 
-The library graph-layout arranges the nodes in layers (Sugiyama's method). This module only converts
+`peer.interfaces.web.layers` arranges the nodes in layers. This module only converts
 its grid to pixels. A drawing is never scaled down, so its text stays legible: a large one scrolls,
 and beyond a limit it counts the nodes and edges that it leaves out.
 """
@@ -12,6 +12,7 @@ from itertools import accumulate, pairwise
 from typing import NamedTuple
 
 from peer.home.text import one_line
+from peer.interfaces.web.layers import Cell, arrange_nodes
 
 MAX_NODES = 60
 MAX_EDGES = 150
@@ -23,7 +24,6 @@ _BOX_GAP = 12
 _ROW_GAP = 34
 _COLUMN_GAP = 72
 _MARGIN = 2
-_GRID = 1_000  # The distance between nodes in the library's coordinates.
 
 Point = tuple[float, float]
 
@@ -86,7 +86,7 @@ def draw_graph(nodes: Sequence[Node], edges: Sequence[Edge], *, in_columns: bool
     drawn = [edge for edge in edges if edge.source in indexes and edge.target in indexes]
     drawn = drawn[:MAX_EDGES]
     pairs = [(indexes[edge.source], indexes[edge.target]) for edge in drawn]
-    cells, bends = _arrange_nodes(
+    cells, bends = arrange_nodes(
         len(shown), [pair for pair, edge in zip(pairs, drawn, strict=True) if edge.affects_layout]
     )
     texts = [
@@ -112,34 +112,6 @@ def draw_graph(nodes: Sequence[Node], edges: Sequence[Edge], *, in_columns: bool
     bottom = max(y for _, y in corners) + BOX_HEIGHT
     omitted_counts = len(nodes) - len(shown), len(edges) - len(drawn)
     return Drawing(right + _MARGIN, bottom + _MARGIN, boxes, arrows, *omitted_counts)
-
-
-Cell = tuple[int, float]  # A layer, and a position within it, both counted from 0.
-
-
-def _arrange_nodes(
-    count: int, pairs: Sequence[tuple[int, int]]
-) -> tuple[list[Cell], dict[tuple[int, int], list[Cell]]]:
-    """Return the cell of each node, and the cells through which each long edge passes."""
-    from graph_layout import SugiyamaLayout
-
-    layout = SugiyamaLayout(
-        nodes=[{} for _ in range(count)],
-        links=[{"source": source, "target": target} for source, target in dict.fromkeys(pairs)],
-        size=(_GRID**3, _GRID**3),  # On a smaller canvas, the nodes would move closer together.
-        layer_separation=_GRID,
-        node_separation=_GRID,
-    )
-    layout.run(center_graph=False)
-    points = [(node.x, node.y) for node in layout.nodes]
-    left = min(x for route in (points, *layout.edge_bends.values()) for x, _ in route)
-    top = min(y for _, y in points)
-
-    def find_cells(route: Sequence[Point]) -> list[Cell]:
-        return [(round((y - top) / _GRID), (x - left) / _GRID) for x, y in route]
-
-    bends = {pair: find_cells(route) for pair, route in layout.edge_bends.items()}
-    return find_cells(points), bends
 
 
 class _Grid:

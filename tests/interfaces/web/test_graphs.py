@@ -34,6 +34,14 @@ def test_boxes_never_overlap_and_omissions_are_counted(count: int, in_columns: b
     assert drawing == draw_graph(nodes, edges, in_columns=in_columns)
 
 
+def test_branches_of_a_tree_do_not_cross() -> None:
+    nodes = [Node(name, name) for name in "rabxyz"]
+    edges = [Edge(pair[0], pair[1]) for pair in ("ra", "rb", "bx", "ay", "bz")]
+    boxes = draw_graph(nodes, edges, in_columns=True).boxes
+    assert [box.label for box in sorted(boxes, key=lambda box: (box.x, box.y))] == [*"rabyxz"]
+    assert boxes[1].y == boxes[4].y  # A node is level with its only target.
+
+
 @pytest.mark.integration
 def test_path_of_an_insight_leads_from_its_author_over_each_bridge_to_its_raters() -> None:
     networks = far, _, lab = make_linked_clusters("far", "middle", "lab")
