@@ -433,11 +433,16 @@ def make_placeholders(values: Sequence[object]) -> str:
     return ", ".join("?" * len(values))
 
 
-def _copy_read_only(path: str, target: sqlite3.Connection) -> None:
-    """Copy a database from a read-only directory, including another process's write-ahead log."""
+def connect_read_only(path: str) -> sqlite3.Connection:
+    """Open a database without creating a write-ahead log for it, or raise `sqlite3.Error`."""
     uri_path = path.replace("%", "%25").replace("?", "%3f").replace("#", "%23")
     immutable = "" if os.path.exists(f"{path}-wal") else "&immutable=1"
-    with closing(sqlite3.connect(f"file:{uri_path}?mode=ro{immutable}", uri=True)) as source:
+    return sqlite3.connect(f"file:{uri_path}?mode=ro{immutable}", uri=True)
+
+
+def _copy_read_only(path: str, target: sqlite3.Connection) -> None:
+    """Copy a database from a read-only directory, including another process's write-ahead log."""
+    with closing(connect_read_only(path)) as source:
         source.backup(target)
 
 

@@ -11,6 +11,7 @@ Results go to stdout. Explanations go to stderr whenever stdout holds JSON or ID
 from __future__ import annotations
 
 import importlib.util
+import os
 import sys
 from collections.abc import Sequence
 
@@ -190,9 +191,13 @@ class RootGroup(click.Group):
             names = (*_FIRST_COMMANDS, *list_commands_with("common"), *_LAST_COMMANDS)
             formatter.write_dl([(name, _get_summaries()[name]) for name in names])
         with formatter.section("More"):
-            summary = "List all commands: halt, config, uninstall and the rest"
+            summary = "List all commands: halt, uninstall and the rest"
             formatter.write_dl(
-                [("peer help --all", summary), ("peer help COMMAND", "Explain a command")]
+                [
+                    ("peer help --all", summary),
+                    ("peer help COMMAND", "Explain a command"),
+                    ("peer config completion -h", "Set up Tab completion"),
+                ]
             )
 
     def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -229,4 +234,10 @@ def main(args: Sequence[str] | None = None) -> int:
     Args:
         args: The arguments without the program name. Defaults to `sys.argv[1:]`.
     """
+    # A script that version 0.4 printed for the alias sets the second variable.
+    if request := os.environ.get("_PEER_COMPLETE") or os.environ.get("_SOMA_PEER_COMPLETE"):
+        from peer.interfaces.cli.completion import print_completions
+
+        unlisted = {"tick": "Sync once", "help": "Explain a command"}
+        return print_completions(cli, request, lambda: _get_summaries() | unlisted)
     return run_cli(cli, sys.argv[1:] if args is None else args)

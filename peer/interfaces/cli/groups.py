@@ -110,7 +110,7 @@ class PackageGroup(PeerGroup):
             subcommand_metavar="[COMMAND] [ARGS]..." if default else None,
         )
         self._package = package
-        self._default = default
+        self.default = default
         self._default_takes_arguments = default_takes_arguments
         self._main_module = main_module
 
@@ -120,8 +120,8 @@ class PackageGroup(PeerGroup):
         is_omitted = word is None or word.startswith("-")
         if self._default_takes_arguments and word is not None and not is_omitted:
             is_omitted = self.get_command(ctx, word) is None
-        if self._default and is_omitted and word not in ("-h", "--help", "--"):
-            args = [self._default, *args]
+        if self.default and is_omitted and word not in ("-h", "--help", "--"):
+            args = [self.default, *args]
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:

@@ -50,6 +50,7 @@ _PEERLESS_COMMANDS = (
     "help",
     "demo",
     "simulate",
+    "config completion",
 )
 
 
