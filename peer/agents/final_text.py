@@ -24,7 +24,7 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol import canonical
+from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.messages import Answer, Body, Completion, Note
 from soma_protocol.page import ALL
@@ -46,11 +46,13 @@ class Reader(NamedTuple):
         address: Its full address.
         request: Its message, or None if it waits for a routine or a reminder.
         is_person: Whether a person reads it, who also gets the text of a turn that must continue.
+        routine: The name of that routine or reminder.
     """
 
     address: str
     request: StoredMessage | None = None
     is_person: bool = True
+    routine: str = ""
 
     @property
     def question(self) -> StoredMessage | None:
@@ -64,8 +66,9 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
     for message in messages:
         if message.kind == "question" and (head := load_readable_head(message)):
             return Reader(message.author, message, head.is_by_user)
-    if any(cause.reports_to_owner for cause in requests):
-        return Reader(find_owner(peer))
+    for cause in requests:
+        if cause.reports_to_owner:
+            return Reader(find_owner(peer), routine=cause.routine)
     for message in reversed(messages):
         head = load_readable_head(message)
         is_request = head and message.audience != ALL and not causes.is_passive(message, head)
@@ -246,7 +249,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) ->
     if message is not None and message.audience != ALL and not message.auto:  # AUTO-2.
         reader = Reader(message.author, message)
     elif request.reports_to_owner:
-        reader = Reader(find_owner(peer))
+        reader = Reader(find_owner(peer), routine=request.routine)
     else:
         return True
     digest = hash_arguments(NOTICE, [message.id if message else "", text])
@@ -276,6 +279,8 @@ def _send(
     is_progress: bool = False,
 ) -> None:
     request = reader.request
+    if reader.routine and isinstance(body, Note):
+        body = Note(text=body.text, routine=reader.routine[: limits.line_chars_max])
     attach_journal(peer)
     send_items(
         peer,

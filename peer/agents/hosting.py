@@ -32,10 +32,12 @@ from peer.agents.replication.machines import list_other_machines
 from peer.agents.replication.send import withdraw_offers
 from peer.agents.routines.slots import sync_routines
 from peer.agents.runner.launcher import TURN_LOCK, end_dead_turn
-from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.causes import collect_causes, find_cause_message
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.store import TurnStore
+from peer.agents.turns.succession import queue_reply
 from peer.bus.delivery import key_state
+from peer.bus.mail.sender import load_readable_head
 from peer.home import keys, lock, shared_folder
 from peer.home.agent_facts import (
     HOST_FILE,
@@ -47,6 +49,7 @@ from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TURN_PROGRAM, UNNAMED_AGENT
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import Home, open_home_in, paths, state_keys
+from peer.home.storage.mail.messages import StoredMessage
 from peer.membership.join import (
     create_database,
     ensure_identity,
@@ -74,6 +77,8 @@ from soma_protocol.errors import (
     UsageError,
 )
 from soma_protocol.governance.documents import Member, Roster
+from soma_protocol.messages import Note
+from soma_protocol.page import ALL
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
 from soma_registry import layout, peer_folder
@@ -139,7 +144,7 @@ class AgentRemoval:
         folder: Its identity directory, or None if only the roster still lists it.
         directory: The directory in which it worked, if that is known.
         member_keys: Its valid keys in the roster.
-        unanswered: The number of messages that it has received and not yet handled.
+        unanswered: The messages that it has received and not yet handled.
         new_host: The machine to which it has moved, where it is not affected, or "".
         copy_machines: The user's other machines, which keep any copy that they have of it.
         is_copy: Whether it is no longer a member, and this machine has only its copy.
@@ -149,7 +154,7 @@ class AgentRemoval:
     folder: str | None
     directory: str | None
     member_keys: list[str]
-    unanswered: int
+    unanswered: list[StoredMessage]
     new_host: str = ""
     copy_machines: tuple[str, ...] = ()
     is_copy: bool = False
@@ -506,9 +511,9 @@ def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool
     machines = tuple(machine.name for machine in list_other_machines(host) if member_keys)
     if folder not in list_agent_folders(host.folder):
         if member_keys:
-            return AgentRemoval(name, None, None, member_keys, 0, copy_machines=machines)
+            return AgentRemoval(name, None, None, member_keys, [], copy_machines=machines)
         if name in list_copy_names(host) and not (member and member.active):
-            return AgentRemoval(name, None, None, [], 0, is_copy=True)
+            return AgentRemoval(name, None, None, [], [], is_copy=True)
         remedy = "list the agents with `peer agent list`"
         if member is not None and member.active and member.host:
             remedy = f"run this on {member.host}, or `peer member revoke {name}` if that is lost"
@@ -519,12 +524,13 @@ def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool
             member_keys = member_keys or [agent.signer.key]
         directory = load_agent_config(agent.home).directory if is_agent_home(agent.home) else None
         if new_host := find_new_host(host, name, agent.signer.key):
-            return AgentRemoval(name, folder, directory, [], 0, new_host)
+            return AgentRemoval(name, folder, directory, [], [], new_host)
         if directory and receive(agent) and get_authorization(agent).member is not None:
             with agent.home.transaction():
                 collect_causes(agent)
         causes = agent.home[TurnStore].list_causes("pending", "waiting", "held", "failed")
-    unanswered = sum(cause.kind == "message" for cause in causes)
+        messages = (find_cause_message(agent, cause) for cause in causes if cause.kind == "message")
+        unanswered = list(filter(None, messages))
     return AgentRemoval(name, folder, directory, member_keys, unanswered, copy_machines=machines)
 
 
@@ -545,6 +551,9 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
         if removal.new_host:
             host.home.state.put(state_keys.FORMER_DIRECTORY[removal.name], removal.directory)
         elif removal.member_keys:
+            earlier = host.home.state.get(state_keys.AGENT_REMOVAL[removal.name]) or ""
+            if not earlier.startswith(removal.member_keys[-1]):  # A killed removal has told them.
+                _notify_senders(host, removal)
             stamp = f"{removal.member_keys[-1]} {host.clock.wall_ms()}"
             host.home.state.put(state_keys.AGENT_REMOVAL[removal.name], stamp)
     if signing is not None:
@@ -559,6 +568,21 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
                     withdraw_offers(agent)
                 _withdraw(agent)
         delete_identity(removal.folder)
+
+
+def _notify_senders(host: LocalPeer, removal: AgentRemoval) -> None:
+    """Tell the people on other machines that their messages are dropped. Requires a transaction.
+
+    The host writes, because the agent's key may be revoked before they read. An agent that waits
+    for an answer notices the removal by itself.
+    """
+    note = Note(text=f"{removal.name} was removed before it answered your message.")
+    members = get_authorization(host).active_members
+    for message in removal.unanswered:
+        head = load_readable_head(message)
+        is_elsewhere = message.author != host.address and host.short_name(message.author) in members
+        if head and head.is_by_user and is_elsewhere and message.audience != ALL:
+            queue_reply(host, message, note, priority=2)
 
 
 def _withdraw(agent: LocalPeer) -> None:

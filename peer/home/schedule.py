@@ -23,6 +23,8 @@ from soma_protocol.records import record
 NEVER = "never"  # The value of `--every` that stands for no schedule.
 _CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
 _UNITS = {"m": "minute", "h": "hour", "d": "day"}
+_WEEKDAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
+_MAX_LISTED_TIMES = 4
 _find_random_field = re.compile(r"(?:^|[\s,])[rRhH](?:[\s,/(]|$)").search
 
 
@@ -106,11 +108,36 @@ def parse_optional_schedule(text: str) -> str:
 
 
 def describe_schedule(text: str) -> str:
-    """Describe an interval as "every 5 minutes" or similar, and a cron expression as "at ..."."""
+    """Describe an interval or a cron expression, as in "every hour" or "at 09:00 on Mon"."""
+    if " " in text:
+        return _describe_cron(text) or f"on the cron schedule `{text}`"
     if (match := re.fullmatch(r"(\d+)([mhd])(?:in)?", text.lower())) is None:
-        return f"at {text}"
+        return f"every {text}"
     unit = _UNITS[match[2]]
     return f"every {unit}" if match[1] == "1" else f"every {match[1]} {unit}s"
+
+
+def _describe_cron(text: str) -> str:
+    """Describe a few times of a day, a week or a month. Return "" for any other expression."""
+    from croniter import croniter
+
+    try:
+        (minutes, hours, days, months, weekdays), nth_weekdays = croniter.expand(text)
+    except ValueError:
+        return ""
+    if "*" in (*minutes, *hours) or len(minutes) * len(hours) > _MAX_LISTED_TIMES:
+        return ""
+    if nth_weekdays or months != ["*"]:
+        return ""
+    times = ", ".join(f"{hour:02}:{minute:02}" for hour in hours for minute in minutes)
+    day_field = text.split()[2]
+    if day_field != "*":
+        is_monthly = day_field.isdecimal() and text.endswith(" *")
+        return f"at {times} on day {days[0]} of each month" if is_monthly else ""
+    if weekdays == ["*"]:
+        return f"daily at {times}"
+    names = ", ".join(_WEEKDAYS[day] for day in weekdays)
+    return f"at {times} on {'weekdays' if weekdays == [1, 2, 3, 4, 5] else names}"
 
 
 def load_zone(name: str) -> tzinfo | None:

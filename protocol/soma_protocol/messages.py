@@ -60,10 +60,15 @@ class Body(Protocol):
 
 @record(kw_only=True)
 class Note:
-    """The body of a plain text message that needs no reply and triggers no action."""
+    """The body of a plain text message that needs no reply and triggers no action.
+
+    Attributes:
+        routine: The name of the author's routine or reminder of which it is the report.
+    """
 
     kind: ClassVar[str] = "note"
     text: Text
+    routine: Line | None = None
 
 
 @record(kw_only=True)

@@ -189,3 +189,19 @@ def test_schedule_that_is_random_or_never_runs_is_rejected(text: str) -> None:
 @pytest.mark.parametrize("text", ["0 9 * mar fri", "*/5 8-20 * * thu,fri", "0 0 L * *", "7m"])
 def test_names_the_last_day_of_a_month_and_any_interval_are_accepted(text: str) -> None:
     assert parse_schedule(f" {text} ") == text
+
+
+@pytest.mark.parametrize(
+    ("cron", "parts"),
+    [
+        ("0 8 * * *", ["08:00"]),
+        ("30 9,17 * * 7,mon", ["09:30", "17:30", "Sun", "Mon"]),
+        ("0 8 15 * *", ["08:00", "15"]),
+        *(
+            (cron, [cron])
+            for cron in ("*/5 * * * *", "0 8 1 2 *", "0 8 1 * 1", "0 8 L * *", "0 8 * * 1#2")
+        ),
+    ],
+)
+def test_cron_is_described_completely_or_else_quoted(cron: str, parts: list[str]) -> None:
+    assert all(part in describe_schedule(cron) for part in parts)

@@ -12,7 +12,7 @@ from peer.bus.mail.exports import list_linked_clusters
 from peer.home.agent_facts import describe_rights
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.schedule import NEVER
+from peer.home.schedule import NEVER, describe_schedule
 from peer.home.text import format_count, format_exact_duration, format_usd
 from soma_protocol.page import ALL
 
@@ -84,17 +84,17 @@ def describe_routines(config: AgentConfig) -> Iterator[str]:
     if config.every is None:
         yield "wake it every 6h, if it has a goal or a HEARTBEAT.md"
     elif config.every != NEVER:
-        yield f"wake it {_describe_schedule(config.every)}"
+        yield f"wake it {describe_schedule(config.every)}"
     for routine in config.routines:
         yield f"run the routine {routine.name} {describe_trigger(routine)}: {routine.text}"
 
 
 def describe_trigger(routine: Routine) -> str:
-    """Return the occasions on which a routine runs, as in "every 5m"."""
+    """Return the occasions on which a routine runs, as in "every 5 minutes"."""
     triggers = []
     if routine.every:
         condition = f", if {_quote_command(routine.when)} prints something" if routine.when else ""
-        triggers.append(_describe_schedule(routine.every) + condition)
+        triggers.append(describe_schedule(routine.every) + condition)
     if routine.watch:
         triggers.append(f"with each new or changed file in {routine.watch}")
     return ", and ".join(triggers) or "only by hand"
@@ -103,10 +103,6 @@ def describe_trigger(routine: Routine) -> str:
 def _quote_command(command: str) -> str:
     """Quote a command on one line. Its line breaks stay visible, because they end a comment."""
     return "`" + command.strip().replace("\n", "\\n") + "`"
-
-
-def _describe_schedule(text: str) -> str:
-    return f"at `{text}`" if " " in text else f"every {text}"
 
 
 def _describe_linked_sharing(

@@ -36,7 +36,7 @@ _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth", "is_interim")
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
-    "note": ("text",),
+    "note": ("text", "routine"),
     "question": ("text", "topics", "asker", "squad"),
     "answer": ("text", "insights"),
     "alert": ("text", "severity"),
@@ -54,6 +54,7 @@ _OPTIONAL_BODY_FIELDS = (
     "version",
     "roster",
     "squad",
+    "routine",
 )
 
 

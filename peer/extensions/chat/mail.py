@@ -122,6 +122,9 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
     is_critical = message.details.get("severity") == "critical"
     noun = message.kind.capitalize() if message.kind in _KINDS[1:] else "Message"
     heading = f"{'Critical alert' if is_critical else noun} from {agent or message.sender_label}"
+    routine = str(message.details.get("routine", ""))
+    if agent and routine.replace("-", "").isalnum():  # The heading is not quoted.
+        heading += f" ({routine})"
     request = _find_request(holder, stored) if agent else None
     is_awaited = request is not None and stored.stored_at - request.stored_at < _AWAITED_REPLY_MS
     received = find_message(peer, stored.id)

@@ -19,11 +19,11 @@ class TaskSetup(SetupStep):
             self.missing.append(_NO_GIT.text)
 
     def check(self, folder: str, result: SetupResult) -> None:
-        """Report a missing git, and say on which machine to submit a task."""
+        """Report a missing git, and say how to give the machine work."""
         if not find_program("git"):
             result.todo.append(_NO_GIT)
             result.is_blocked = True
         if list_identities(self.home, "stewards", errors=[]):
             result.next_step = 'run `peer agent add NAME DIR`, or `peer do "TEXT"` in a repository'
         elif result.has_own_machines:
-            result.next_step = 'leave this machine on, and run `peer do "TEXT"` on your first one'
+            result.next_step = "leave this machine on, and run `peer agent add NAME DIR` here"

@@ -151,6 +151,8 @@ def _list_message_tags(message: Message) -> list[str]:
     tags = ["urgent"] if is_urgent(message) else []
     if message.auto:
         tags.append("automatic")
+    if details.get("routine"):
+        tags.append(f"routine {sanitize_line(str(details['routine']))}")
     if message.redirected_from:
         tags.append(f"meant for {sanitize_line(message.redirected_from)}, which was not open")
     if details.get("asker"):  # Only the sender vouches for this name.

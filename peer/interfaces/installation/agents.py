@@ -43,7 +43,7 @@ class AddedAgent:
     Attributes:
         admit_command: The command that a steward must still run, if any.
         created_files: The names of the files that were written in its directory.
-        schedule: The description of the job that was installed for the host, if it had none.
+        schedule: The description of the job that was installed for the host, if it was lost.
         warnings: Problems that the user must solve before the agent works by itself.
     """
 
@@ -137,6 +137,8 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
     """Remove an agent as `delete_agent` describes, and update its host."""
     delete_agent(host, removal, signing)
     _update_host(host)
+    if removal.unanswered:
+        tick_peer(host)  # The notices to their senders need not wait for the scheduler.
 
 
 def _update_host(host: LocalPeer) -> None:
@@ -148,11 +150,13 @@ def _update_host(host: LocalPeer) -> None:
 
 
 def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
-    """Give the host a scheduled job if it has none. Return its description and any warnings."""
+    """Restore a scheduled host's job if it is lost. Return its description and any warnings."""
     assert host.folder is not None
+    if not marks.has_mark(host.folder, marks.SCHEDULED):
+        warning = "agents wake only at `peer tick`, until `peer config schedule 5m`"
+        return None, [] if marks.is_served(host.folder) else [warning]
     try:
-        is_scheduled = marks.has_mark(host.folder, marks.SCHEDULED)
-        if is_scheduled and install.find_job(paths.get_home_root(host.folder)):
+        if install.find_job(paths.get_home_root(host.folder)):
             return None, []
         cron, _, notes = install.install_schedule(host.folder)
     except SomaError as error:

@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from functools import partial
+from itertools import chain
 from typing import Annotated
 
+from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
+from peer.home.agent_facts import find_host_folder
+from peer.home.caller import get_agent_name
+from peer.home.storage.paths import get_home_root, list_identities
 from peer.home.text import format_count
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
+from soma_protocol.errors import SomaError
 
 
 @operation(
@@ -49,8 +56,27 @@ def inbox(
     ):
         warnings.append(f"{format_count(omitted, 'older message')} left out; see --limit")
     lines = _format_inbox(messages, peer.name, include_read, omitted, mark_read)
+    if not (messages or get_agent_name(peer.caller)):
+        lines = chain(lines, _list_other_inboxes(peer))
     on_shown = partial(reading.mark_read, peer, messages) if mark_read else None
     return Result(messages, lines, warnings, on_shown=on_shown)
+
+
+def _list_other_inboxes(peer: PeerHandle) -> Iterator[str]:
+    """Yield the other places of the user's mail: the first machine, and further networks."""
+    members = Mailbox(peer.home, peer.identity).list_members()
+    if any(member.get("host") for member in members):
+        owners = {member["name"] for member in members if "owner" in member.get("roles", ())}
+        for member in members:
+            if member["name"] == peer.name and not member.get("host"):
+                for owner in owners.intersection(member.get("squads", ())) - {peer.name}:
+                    yield f"Your agents report to {owner}; run `peer inbox` there"
+    for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
+        if identity.share == peer.identity.share or identity.for_link:
+            continue
+        with suppress(SomaError), closing(PeerHandle(folder, identity, defer_key=True)) as other:
+            if not find_host_folder(folder) and (count := reading.count_inbox(other)):
+                yield f"{count} unread in another cluster: `peer inbox --as {identity.address}`"
 
 
 def _format_inbox(

@@ -21,13 +21,14 @@ from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_removal
 from peer.agents.teams import plan_team, read_team
+from peer.agents.turns.causes import get_text
 from peer.agents.workspace.omissions import list_omissions
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secret_formats import locate_formats
-from peer.home.text import format_count
+from peer.home.text import format_count, one_line
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
@@ -261,7 +262,7 @@ def remove_command(
     value = {
         "name": name,
         "directory": removal.directory,
-        "dropped_messages": removal.unanswered,
+        "dropped_messages": len(removal.unanswered),
         "copy_machines": list(removal.copy_machines),
         "revoke_command": revoke_command,
     }
@@ -274,9 +275,12 @@ def remove_command(
         lines.append(shorten_paths(f"its files stay in {removal.directory}"))
     if removal.unanswered:
         count = format_count(
-            removal.unanswered, "unanswered message was", "unanswered messages were"
+            len(removal.unanswered), "unanswered message was", "unanswered messages were"
         )
-        lines.append(f"{count} dropped")
+        lines.append(f"{count} dropped:")
+        for message in removal.unanswered:
+            line = f"{message.id[:8]} from {host.short_name(message.author)}: {get_text(message)}"
+            lines.append(f"  {one_line(output.sanitize_line(line), 78)}")
     if revoke_command:
         lines.append("its key is deleted here; to revoke it, run this where the steward's key is:")
         lines.append(f"  {revoke_command}")

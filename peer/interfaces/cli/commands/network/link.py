@@ -10,7 +10,7 @@ import click
 
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.local_peer import open_peer
-from peer.home.marks import is_served
+from peer.home.marks import SCHEDULED, has_mark, is_served
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invitation_code import read_code
@@ -163,9 +163,9 @@ def _find_steward(
 
 
 def _schedule_bridge(invocation: Invocation) -> str:
-    """Make sure that the user's peer, which ticks the bridge, runs; return when it forwards."""
+    """Restore a lost job of the user's peer, which ticks the bridge; return when it forwards."""
     folder, identity = invocation.identity()
-    if not is_synced_in_background(folder):
+    if has_mark(folder, SCHEDULED) and not is_synced_in_background(folder):
         schedule_new_peer(invocation, identity, None)
     host = open_peer(folder, identity)
     with closing(host.home):
