@@ -65,12 +65,12 @@ def inbox(
 def _list_other_inboxes(peer: PeerHandle) -> Iterator[str]:
     """Yield the other places of the user's mail: the first machine, and further networks."""
     members = Mailbox(peer.home, peer.identity).list_members()
-    if any(member.get("host") for member in members):
-        owners = {member["name"] for member in members if "owner" in member.get("roles", ())}
-        for member in members:
-            if member["name"] == peer.name and not member.get("host"):
-                for owner in owners.intersection(member.get("squads", ())) - {peer.name}:
-                    yield f"Your agents report to {owner}; run `peer inbox` there"
+    # The roles are read as text, because importing the roster's types would slow this command.
+    roles = {member["name"]: member.get("roles", ()) for member in members}
+    if any(role.startswith("agent/") for role in chain(*roles.values())):
+        for name in sorted(roles.keys() - {peer.name}):
+            if "owner" in roles[name] and f"squad/{name}" in roles.get(peer.name, ()):
+                yield f"Agents' reports go to {name}; run `peer inbox` there"
     for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
         if identity.share == peer.identity.share or identity.for_link:
             continue
