@@ -32,7 +32,6 @@ from peer.agents.connections.secrets import mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
     MAX_JOURNAL_CHARS,
-    MAY_BE_MADE,
     await_call,
     describe_outcome,
     find_withdrawal_reason,
@@ -58,7 +57,7 @@ from peer.agents.definition.config import Connection
 from peer.agents.journal.store import READ, JournalStore
 from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
-from peer.agents.turns.succession import is_in_doubt
+from peer.agents.turns.succession import MAY_BE_MADE, is_in_doubt
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.text import truncate

@@ -22,7 +22,6 @@ from peer.trust.governance.authorization import get_authorization
 SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
 RESTART_DELAY_MS = 12_000  # The time that such a process has to take its lock.
 INTERRUPTED = "its process ended before the reply came"
-MAY_BE_MADE = "the agent's previous machine may have made this call already"
 MAX_JOURNAL_CHARS = 2_000
 _NOT_RESENT = (
     "It was sent and no reply came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"

@@ -33,7 +33,6 @@ from soma_protocol.peer_documents import Heartbeat
 from soma_registry import layout
 
 MAX_WAIT_MS = 6 * 60_000
-MAX_FINAL_AGE_MS = 10 * 60_000  # An interrupted move can be repeated so long without asking again.
 _OVERDUE_WAIT_MS = 10_000  # The old machine's clock may be wrong.
 _FOLDER_WAIT_MS = 45_000  # A service scans its folder at least every 30 s.
 _REMOTE_WAIT_MS = 120_000
@@ -62,28 +61,21 @@ def send_final_copy(agent: LocalPeer) -> None:
     send_copies(agent)
 
 
-def is_final(copy: AgentCopy | None, agent: Member) -> bool:
-    """Return whether an agent's latest key had stopped for a move when it sent a copy."""
+def is_final(copy: AgentCopy | None, agent: Member, request_id: str) -> bool:
+    """Return whether an agent's latest key had a request, and was stopped, when it sent a copy.
+
+    The answer to an earlier request proves nothing, because the agent may have been resumed since.
+    """
     if copy is None or copy.key != agent.keys[-1].key:
         return False
     with closing(open_copy(copy)) as home:
-        return home.state.has(state_keys.IS_HANDED_OVER)
-
-
-def expire_handover(host: LocalPeer, name: str) -> None:
-    """Stop treating an old copy as final, because its agent may have been resumed unnoticed.
-
-    An agent that is still stopped answers the next request with a copy that is final again.
-    """
-    copy = find_copy(host, name)
-    if copy and host.clock.wall_ms() - copy.taken_at >= MAX_FINAL_AGE_MS:
-        with closing(open_copy(copy)) as home, home.transaction():
-            home.state.delete(state_keys.IS_HANDED_OVER)
+        has_request = home.db.read_one("SELECT 1 FROM item WHERE id = ?", request_id) is not None
+        return has_request and home.state.has(state_keys.IS_HANDED_OVER)
 
 
 def request_handover(
     host: LocalPeer, agent: Member, wait_ms: int | None, on_wait: Callable[[int], None]
-) -> None:
+) -> str:
     """Ask an agent's machine to stop it, and return once it has done so or seems to be dead.
 
     Args:
@@ -92,14 +84,19 @@ def request_handover(
         wait_ms: The time after which the move goes on regardless, or None to choose it.
         on_wait: Called with the time for which it is about to wait, in milliseconds.
 
+    Returns:
+        The id of the request, or "" if there is no machine to ask.
+
     Raises:
         TimedOutError: Without `wait_ms`, the machine is running but has sent no final copy.
         ShareError: The shared folder cannot be used.
     """
-    if not agent.active or agent.host == host.name or is_final(find_copy(host, agent.name), agent):
-        return
+    if not agent.active or agent.host == host.name:
+        return ""
     first = fetch_heartbeat(host, agent.host), find_copy(host, agent.name)
-    send_items(host, [agent.name], [Handover(key=agent.keys[-1].key)], priority=1)
+    [request_id] = send_items(
+        host, [agent.name], [Handover(key=agent.keys[-1].key)], priority=1
+    ).ids
     limit_ms = _estimate_reply_ms(host, first[0]) if wait_ms is None else wait_ms
     on_wait(limit_ms)
     started_ms = host.clock.monotonic_ms()
@@ -108,8 +105,8 @@ def request_handover(
         sleep_ms(_POLL_INTERVAL_MS)
         receive_copies(host)
         copy = find_copy(host, agent.name)
-        if is_final(copy, agent):
-            return
+        if is_final(copy, agent, request_id):
+            return request_id
         if wait_ms is None and not is_alive and (fetch_heartbeat(host, agent.host), copy) != first:
             is_alive = True
             on_wait(MAX_WAIT_MS)
@@ -118,9 +115,10 @@ def request_handover(
             f"{agent.host} is running, but has not sent the final copy of {agent.name}",
             "see `peer status` there and repeat this, or add `--wait 1m` to use the last copy",
         )
+    return request_id
 
 
-def take_over_folder(host: LocalPeer, agent: Member) -> None:
+def take_over_folder(host: LocalPeer, agent: Member, request_id: str) -> None:
     """Make an agent's shared directory writable, if need be with the help of its old machine.
 
     Raises:
@@ -132,11 +130,7 @@ def take_over_folder(host: LocalPeer, agent: Member) -> None:
             claim_shared_folder(host, agent.name)
         except ShareDeniedError:
             now_ms = host.clock.monotonic_ms()
-            if (
-                deadline_ms is None
-                and agent.active
-                and is_final(find_copy(host, agent.name), agent)
-            ):
+            if deadline_ms is None and is_final(find_copy(host, agent.name), agent, request_id):
                 request = Handover(key=agent.keys[-1].key, needs_folder=True)
                 send_items(host, [agent.name], [request], priority=1)
                 deadline_ms = now_ms + _estimate_reply_ms(host, fetch_heartbeat(host, agent.host))

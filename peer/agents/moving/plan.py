@@ -23,6 +23,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in, state_keys
 from peer.home.text import format_count
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import list_muted
 from peer.trust.policy import may_inherit_agent
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Member
@@ -107,13 +108,14 @@ def is_restored(host: LocalPeer, member: Member, directory: str) -> bool:
     return current == directory and (is_pending or key_state == "active")
 
 
-def plan_move(host: LocalPeer, member: Member, directory: str) -> MovePlan:
+def plan_move(host: LocalPeer, member: Member, directory: str, request_id: str = "") -> MovePlan:
     """Check the move of an agent into a directory, from the copy that `host` holds now.
 
     Args:
         host: The machine that takes over.
         member: The result of `find_movable_agent`.
         directory: An absolute path without links, which need not exist.
+        request_id: The result of `request_handover`, without which no copy is final.
 
     Raises:
         NotFoundError: The machine has no copy.
@@ -147,7 +149,7 @@ def plan_move(host: LocalPeer, member: Member, directory: str) -> MovePlan:
         request=request,
         member=member,
         copy=copy,
-        is_final=is_final(copy, member),
+        is_final=is_final(copy, member, request_id),
         config=config,
         approved_grants=approved_grants,
         self_running=select_self_running(paths),
@@ -158,12 +160,16 @@ def plan_move(host: LocalPeer, member: Member, directory: str) -> MovePlan:
 
 
 def _list_inherited_grants(agent: LocalPeer, config: AgentConfig) -> list[str]:
-    """Describe the approvals in a copy that will be in effect under a configuration."""
+    """Describe the approvals and mutes in a copy that will be in effect under a configuration."""
     with agent.home.transaction(durable=False):
         previous = load_agent_config(agent.home)
         save_agent_config(agent.home, config)
         grants = list_approved_grants(agent)
         save_agent_config(agent.home, previous)
+    grants += (
+        f"keep {name} muted for it (`peer knowledge mute {name} --remove --as {agent.name}`)"
+        for name in list_muted(agent.home)
+    )
     return grants + [
         f"run its own routine {routine.name} ({routine.every}), as approved: {routine.text}"
         for routine in agent.home[RoutineStore].list_all()

@@ -7,10 +7,11 @@ directory counts as a peer, so a kill leaves either the whole agent or none.
 from __future__ import annotations
 
 import os
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 from peer.agents import hosting
-from peer.agents.connections.states import MAY_BE_MADE, mark_unknown, save_call
+from peer.agents.connections.states import mark_unknown, save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
@@ -23,6 +24,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
+from peer.agents.turns.succession import MAY_BE_MADE
 from peer.bus.delivery.hooks import ITEM_RECEIVERS
 from peer.bus.mail.sender import find_message
 from peer.home import keys, lock
@@ -30,7 +32,7 @@ from peer.home.agent_facts import list_agent_folders
 from peer.home.ingest import ingest_knowledge
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import Home, state_keys, statistics
+from peer.home.storage import Home, open_home_in, state_keys, statistics
 from peer.home.storage.mail.blobs import BLOB_FOLDER, FolderBlobStore
 from peer.home.storage.mail.lasting import LASTING_KINDS
 from peer.home.storage.mail.resending import ResendStore
@@ -45,12 +47,13 @@ _LOST_FOLDER = "lost-events"  # It never exists, because a copy lacks the files 
 SENDER_TIMEOUT_MS = DAY_MS  # An inherited request waits this long for its sender's `handled`.
 
 
-def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
+def restore_agent(host: LocalPeer, confirmed: MovePlan, request_id: str) -> MovePlan:
     """Write an agent's files and identity from the latest copy, and let it ask to join.
 
     Args:
         host: The machine that takes over.
         confirmed: The plan that the user was shown. A later copy may have arrived since.
+        request_id: The result of `request_handover`.
 
     Returns:
         The plan that was carried out.
@@ -65,7 +68,7 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
         if is_restored(host, member, directory):
             return confirmed
         _clean_up_former_turn(host, name)
-        plan = plan_move(host, member, directory)
+        plan = plan_move(host, member, directory, request_id)
         if _get_terms(plan) != _get_terms(confirmed):
             raise SomaError(
                 f"the grants or the key of {name} changed while this command ran",
@@ -77,6 +80,16 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan) -> MovePlan:
         files.write_files(plan.copy, directory, plan.conflicts, plan.backup_directory)
         hosting.join_agent(host, name, lambda database: _fill_home(host, plan, database))
     return plan
+
+
+@contextmanager
+def trust_handover(host: LocalPeer, name: str) -> Iterator[None]:
+    """Spare an agent's work from doubt if the block admits it, just after its final copy."""
+    folder = hosting.get_agent_folder(host, name)
+    with lock.wait_for_lock(folder, lock.TICK_LOCK, lambda: None):
+        yield
+        with closing(open_home_in(folder)) as home, home.transaction():
+            home.state.delete(state_keys.DOUBT_AWAITS_ADMISSION)
 
 
 def _clean_up_former_turn(host: LocalPeer, name: str) -> None:
@@ -117,6 +130,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         # The conversations of engines and the requests for approval stay on the old machine.
         database.db.write("UPDATE turn SET sessions = '{}'")
         database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
+        database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, 1)
         if not plan.is_final:
             _doubt_unfinished_work(agent)
             _await_senders(agent, host, plan.member.host)
@@ -207,7 +221,7 @@ def _doubt_unfinished_work(agent: LocalPeer) -> None:
     now_ms = agent.clock.wall_ms()
     # The old machine's clock may have been ahead.
     home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", now_ms)
-    home.state.put_all({state_keys.DOUBT_UNTIL: now_ms, state_keys.DOUBT_AWAITS_ADMISSION: 1})
+    home.state.put(state_keys.DOUBT_UNTIL, now_ms)
     if turn := home[TurnStore].get_running_turn():
         error = "its machine was lost"
         home[TurnStore].update_turn(turn.id, outcome="failed", ended_at=now_ms, error=error)

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from typing import Annotated
 
+from peer.agents.definition.directory import CHECKLIST_FILE, INSTRUCTION_FILES, SKILLS_FOLDER
 from peer.agents.replication.rows import TABLES, RowStore
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
@@ -66,6 +67,12 @@ class AgentCopy:
     def encode(self) -> bytes:
         """Return it as JSON, without the local directory."""
         return canonical.encode_unchecked(wire.dump(replace(self, folder="")))
+
+
+def sort_omissions(omitted: Mapping[str, str]) -> list[tuple[str, str]]:
+    """Return paths with their reasons. Instructions come first, so that no other file hides one."""
+    names = (*INSTRUCTION_FILES, CHECKLIST_FILE, SKILLS_FOLDER)
+    return sorted(omitted.items(), key=lambda entry: (entry[0].split("/")[0] not in names, entry))
 
 
 def load_description(home: Home) -> AgentCopy | None:

@@ -69,7 +69,9 @@ STATE_KEYS = (
 )
 # The cursor moves with every item, so it is copied but not tracked.
 _STATE_NAMES = tuple(key.name for key in (*STATE_KEYS, state_keys.TURN_ITEM_CURSOR))
-_STATE_PREFIX = state_keys.AGENT_HOLDER.prefix  # These keys change only together with items.
+# The holders change only together with items, so they are not tracked either.
+_STATE_PREFIXES = (state_keys.AGENT_HOLDER.prefix, state_keys.MUTED.prefix)
+_STATE_PATTERNS = tuple(f"{prefix}*" for prefix in _STATE_PREFIXES)
 _CHANGED_KEYS = "SELECT key FROM row_change WHERE version > ? AND +table_name = ?"
 _BATCH_ROWS = 200
 
@@ -80,7 +82,8 @@ class RowStore(Store):
     def start_tracking(self) -> None:
         """Create the triggers that record changes, unless they exist."""
         names = ", ".join(f"'{key.name}'" for key in STATE_KEYS)
-        tracked = TABLES | {"key_value": Table("name", f"{{0}}.name IN ({names})")}
+        condition = f"{{0}}.name IN ({names}) OR {{0}}.name GLOB '{state_keys.MUTED.prefix}*'"
+        tracked = TABLES | {"key_value": Table("name", condition)}
         for name, table in tracked.items():
             update = f"UPDATE OF {', '.join(table.columns)}" if table.columns else "UPDATE"
             for event, row in (("INSERT", "NEW"), (update, "NEW"), ("DELETE", "OLD")):
@@ -150,19 +153,20 @@ class RowStore(Store):
     def list_state(self) -> list[Row]:
         """Return the name and value of each copied key of the key-value table."""
         return self._db.read_batched(
-            "SELECT name, value FROM key_value WHERE name GLOB ? OR name IN (:batch)",
+            "SELECT name, value FROM key_value"
+            " WHERE name GLOB ? OR name GLOB ? OR name IN (:batch)",
             _STATE_NAMES,
-            f"{_STATE_PREFIX}*",
+            *_STATE_PATTERNS,
         )
 
     def replace_state(self, rows: Sequence[Row]) -> None:
         """Store the result of `list_state`, after the items. Any other key is ignored."""
         self._db.write_many(
             "DELETE FROM key_value WHERE name GLOB ?",
-            [(name,) for name in (*_STATE_NAMES, f"{_STATE_PREFIX}*")],
+            [(name,) for name in (*_STATE_NAMES, *_STATE_PATTERNS)],
         )
         copied = [
-            row for row in rows if row[0] in _STATE_NAMES or str(row[0]).startswith(_STATE_PREFIX)
+            row for row in rows if row[0] in _STATE_NAMES or str(row[0]).startswith(_STATE_PREFIXES)
         ]
         self._db.write_many("INSERT INTO key_value VALUES (?, ?)", copied)
         # The newest items may not be copied, and new mail must not land behind the cursor.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
-from itertools import islice, takewhile
+from itertools import takewhile
 
 from peer.agents.replication.channel import STEPS_FILE, Channel, is_complete
 from peer.agents.replication.copies import (
@@ -19,6 +19,7 @@ from peer.agents.replication.copies import (
     list_copy_names,
     load_description,
     open_copy,
+    sort_omissions,
 )
 from peer.agents.replication.machines import get_active_key, list_other_machines
 from peer.agents.replication.rows import RowStore
@@ -165,7 +166,7 @@ def _describe_agent(
             omitted[f"an attachment of message {item_id[:8]}"] = reason
         elif agent.blobs.get_size(sha256):
             attachments.add(sha256)
-    listed = islice(sorted(omitted.items()), _MAX_LISTED_OMISSIONS)
+    listed = sort_omissions(omitted)[:_MAX_LISTED_OMISSIONS]
     return AgentCopy(
         name=agent.name,
         folder=agent.folder or "",

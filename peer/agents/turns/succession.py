@@ -1,7 +1,8 @@
 """Treat the work that an agent has inherited from an earlier key of its name.
 
 Unless that key's machine has handed the agent over, it may have begun any work that was due before
-the change. Such work is *in doubt* (HOSTED-13). A request that a copy shows as unfinished may even
+the change. It may also have been resumed, if the admission did not follow the handover at once.
+Such work is *in doubt* (HOSTED-13). A request that a copy shows as unfinished may even
 have its answer, so it waits until its sender has said which messages are handled (HOSTED-10).
 
 All functions that write require a transaction.
@@ -21,6 +22,7 @@ from peer.trust.policy import is_from_owner
 from soma_protocol.messages import Body, Handled, Handover, Item, Note, build_item
 from soma_protocol.records import replace
 
+MAY_BE_MADE = "the agent's previous machine may have made this call already"
 _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found within this time.
 
 
@@ -31,6 +33,7 @@ def extend_doubt(agent: LocalPeer) -> None:
         admitted_at = min(roster.at, agent.clock.wall_ms())
         state.put(state_keys.DOUBT_UNTIL, max(state.get(state_keys.DOUBT_UNTIL), admitted_at))
         state.delete(state_keys.DOUBT_AWAITS_ADMISSION)
+        agent.home.db.write("UPDATE call SET reason = ? WHERE state = 'held'", MAY_BE_MADE)
 
 
 def is_in_doubt(agent: LocalPeer, journal_id: int) -> bool:

@@ -19,6 +19,7 @@ from peer.agents.hosting import (
     open_agent,
     store_agent,
 )
+from peer.agents.moving.restore import trust_handover
 from peer.agents.replication.receive import delete_used_copies
 from peer.home import lock, marks
 from peer.home.local_peer import LocalPeer
@@ -92,7 +93,7 @@ def add_team(
 
 
 def finish_move(
-    host: LocalPeer, name: str, signing: SigningSession | None, *, is_admitted: bool
+    host: LocalPeer, name: str, signing: SigningSession | None, *, is_admitted: bool, is_final: bool
 ) -> AddedAgent:
     """Put an agent into service that was restored from its copy, as `add_agent` does. Idempotent.
 
@@ -101,12 +102,17 @@ def finish_move(
         name: Its name.
         signing: A steward's session, or None if the agent is admitted or the home has no such key.
         is_admitted: Whether the roster already lists its new key.
+        is_final: Whether this command has just restored it from a final copy.
 
     Raises:
         SomaError: The shared folder cannot be written, or the admission is refused.
     """
     with lock_agents(host):
         join_agent(host, name, lambda _: None)  # A kill may have prevented its card.
+    if is_final and signing is not None:
+        with trust_handover(host, name):
+            _admit_agent(signing, name)
+        signing, is_admitted = None, True
     added = _start_agent(host, name, signing, is_admitted=is_admitted)
     if added.admit_command is None:
         delete_used_copies(host)
@@ -114,14 +120,18 @@ def finish_move(
     return added
 
 
+def _admit_agent(signing: SigningSession, name: str) -> None:
+    signing.retry_on_conflict(
+        lambda: admit_peer(signing, name, None, reuse=False, confirm=lambda _: False)
+    )
+
+
 def _start_agent(
     host: LocalPeer, name: str, signing: SigningSession | None, *, is_admitted: bool
 ) -> AddedAgent:
     schedule, warnings = _schedule_host(host)
     if signing is not None:
-        signing.retry_on_conflict(
-            lambda: admit_peer(signing, name, None, reuse=False, confirm=lambda _: False)
-        )
+        _admit_agent(signing, name)
     admit_command = None
     agent = open_agent(host, get_agent_folder(host, name))
     with closing(agent.home):

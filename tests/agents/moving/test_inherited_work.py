@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from peer import Turn
 from peer.agents.connections import absence
 from peer.agents.connections.calls import open_transport, send_approved_calls
+from peer.agents.replication.send import send_copies
 from peer.agents.runner.lifecycle import begin_turn
 from peer.home.clock import SystemClock
 from soma_protocol import DAY_MS
+from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.moves import Shop, list_served, take_turns
 
@@ -191,3 +194,50 @@ def test_restored_machine_cleans_up_after_the_turn_in_which_it_died(
     else:
         shop.server.run(["tick"])
     assert cleaned == [agent.folder]
+
+
+@pytest.mark.parametrize(
+    "step", ["cli.commands.agent.move.restore_agent", "installation.agents.admit_peer"]
+)
+def test_call_after_an_aborted_move_is_not_repeated_by_the_next(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """HOSTED-13."""
+    shop.server("send", "books", "Refund.")
+    with monkeypatch.context() as patch:
+        patch.setattr(f"peer.interfaces.{step}", Mock(side_effect=SomaError("aborted")))
+        shop.move(living=shop.server, code=1)
+    with shop.lose_copies():
+        shop.server("agent", "resume", "books")
+        take_turns(shop.server, refund)
+    shop.move()
+    take_turns(shop.laptop, refund)
+    assert (len(shop.requests), len(shop.laptop("approve", "--json").json)) == (1, 1)
+
+
+def test_muted_sender_stays_muted_after_a_move(shop: Shop) -> None:
+    colleague = shop.laptop.invite("colleague", "--mine")
+    shop.sync()
+    shop.server("knowledge", "mute", "colleague@lab")
+    shop.sync()
+    shop.move()
+    colleague("tick")
+    colleague("send", "books", "muted")
+    assert list_served(shop.laptop) == []
+    shop.laptop("knowledge", "mute", "colleague@lab", "--remove", "--as", "books")
+    colleague("send", "books", "heard")
+    assert "heard" in list_served(shop.laptop)
+
+
+def test_agent_cannot_drop_its_instructions_from_a_move_unnoticed(shop: Shop) -> None:
+    """It declares a word of them a password, and fills the list of omissions with other files."""
+    (shop.directory / "AGENTS.md").write_text("Never refund subscriptions.")
+    for number in range(60):
+        (shop.directory / f"{number}.env").write_text("PASSWORD=subscriptions")
+    with shop.server.open("books") as agent:
+        send_copies(agent, rescan=True)
+    shop.laptop("tick")
+    shop.laptop("member", "revoke", "books")
+    shown = shop.laptop("agent", "move", "books", "books", "--yes")
+    assert not (shop.laptop.base / "books/AGENTS.md").exists()
+    assert "AGENTS.md" in shown.stdout + shown.stderr

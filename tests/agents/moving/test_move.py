@@ -259,9 +259,7 @@ def test_moved_agent_recalls_its_mail_and_notes(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("is_resumed", [True, False])
-def test_old_handover_counts_only_if_its_machine_confirms_it(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch, is_resumed: bool
-) -> None:
+def test_old_handover_counts_only_if_its_machine_confirms_it(shop: Shop, is_resumed: bool) -> None:
     """HOSTED-13."""
     with shop.lose_copies():
         shop.server.add_agent("books", "--web")
@@ -269,5 +267,4 @@ def test_old_handover_counts_only_if_its_machine_confirms_it(
     if is_resumed:
         with shop.lose_copies():
             shop.server("agent", "resume", "books")
-    monkeypatch.setattr("peer.agents.moving.handover.MAX_FINAL_AGE_MS", 0)
     assert shop.move(living=None if is_resumed else shop.server)["copy"]["is_final"] != is_resumed

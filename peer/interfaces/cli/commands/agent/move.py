@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
-from itertools import islice
 
 import click
 
@@ -15,9 +14,10 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.moving.handover import expire_handover, request_handover, take_over_folder
+from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
+from peer.agents.replication.copies import sort_omissions
 from peer.agents.replication.receive import receive_copies
 from peer.agents.snapshots.scan import format_path
 from peer.agents.turns.limits import find_obstacle
@@ -76,7 +76,6 @@ def move_command(
     plan = None
     if not is_restored(host, member, directory):
         receive_copies(host)
-        expire_handover(host, name)
         plan = plan_move(host, member, directory)
         confirm_changes(
             _describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80
@@ -87,12 +86,13 @@ def move_command(
     warnings: list[str] = []
     if plan is not None:
         shown = set(_list_risks(plan))
-        request_handover(host, member, wait_ms, partial(_announce_wait, member.host))
-        take_over_folder(host, member)
-        plan = restore_agent(host, plan)
+        request_id = request_handover(host, member, wait_ms, partial(_announce_wait, member.host))
+        take_over_folder(host, member, request_id)
+        plan = restore_agent(host, plan, request_id)
         warnings += (risk for risk in _list_risks(plan) if risk not in shown)
         warnings += _list_warnings(plan)
-    added = finish_move(host, name, signing, is_admitted=is_admitted)
+    is_final = plan is not None and plan.is_final
+    added = finish_move(host, name, signing, is_admitted=is_admitted, is_final=is_final)
     agent = hosting.open_agent(host, folder)
     with closing(agent.home):
         missing = load_agent_config(agent.home).list_missing_keys(load_connection_secrets(folder))
@@ -121,7 +121,7 @@ def _describe_plan(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
     name, machine, config = plan.member.name, plan.member.host, plan.config
     age = format_duration(max(host.clock.wall_ms() - plan.copy.taken_at, 0) / 1000)
     yield f"move the agent {name} from {machine} to {config.directory}, with a new key"
-    if plan.is_final or not plan.member.active or machine == host.name:
+    if not plan.member.active or machine == host.name:
         yield f"use its last snapshot, which is {age} old"
     else:
         yield f"ask {machine} to hand it over, or else use its last snapshot, which is {age} old"
@@ -136,7 +136,7 @@ def _describe_plan(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
 def _list_risks(plan: MovePlan) -> Iterator[str]:
     machine, config = plan.member.host, plan.config
     yield from list_risks(config)
-    listed = list(islice(plan.copy.omitted.items(), _MAX_LISTED_FILES))
+    listed = sort_omissions(plan.copy.omitted)[:_MAX_LISTED_FILES]
     yield from (f"the copy lacks {path} ({reason})" for path, reason in listed)
     if count := plan.copy.omitted_count - len(listed):
         yield f"the copy lacks {format_count(count, 'more file')}"
@@ -179,6 +179,8 @@ def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
         machine = plan.member.host
         if plan.is_final:
             yield f"{machine} has stopped it, and has sent its latest state"
+            if value["admit_command"]:
+                yield "work from before its admission needs your approval for changing calls"
         else:
             yield f"{machine} did not hand it over, so it continues from the snapshot"
             yield f"work that {machine} may have begun needs your approval for changing calls"
