@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from peer.home.local_peer import LocalPeer
-from soma_protocol.messages import KNOWLEDGE_KINDS, Item
+from peer.home.storage import state_keys
+from soma_protocol import DAY_MS
+from soma_protocol.messages import KNOWLEDGE_KINDS, Answer, Endorsement, Insight, Item
 
 
 def ingest_knowledge(peer: LocalPeer, item: Item, audience: str) -> None:
@@ -21,4 +23,15 @@ def ingest_knowledge(peer: LocalPeer, item: Item, audience: str) -> None:
     from soma_protocol.knowledge import extract_topics
 
     topics = dict.fromkeys(extract_topics(item))
-    peer.home.nodes.add(item, audience, topics, peer.home.state.age_days, peer.clock.wall_ms())
+    peer.home.nodes.add(item, audience, topics, peer.home.state.age_days, _date_item(peer, item))
+
+
+def _date_item(peer: LocalPeer, item: Item) -> int:
+    """Return an item's Unix time in milliseconds, limited where its author could gain by a lie."""
+    state = peer.home.state
+    if item.head.kind in (Insight.kind, Answer.kind):
+        return min(item.head.at, peer.clock.wall_ms())
+    # An earlier date would excuse disputes (REP-100). A new home is still reading the history.
+    if item.head.kind == Endorsement.kind and state.age_days:
+        return max(item.head.at, state.get(state_keys.TICK_ENDED_AT) // DAY_MS * DAY_MS)
+    return item.head.at

@@ -136,7 +136,7 @@ class NodeStore(Store):
         audience: str,
         topics: Iterable[str],
         day: int,
-        arrival_ms: int | None = None,
+        at_ms: int | None = None,
     ) -> None:
         """Add an item to the graph with its topics and edges. This is idempotent.
 
@@ -147,11 +147,9 @@ class NodeStore(Store):
             audience: Its recipient's address, or `all`.
             topics: The topics to file it under.
             day: The home's age in days.
-            arrival_ms: The local wall clock, which limits the date of an insight or answer.
+            at_ms: Its Unix time, if that is not the one that it claims.
         """
-        at = item.head.at
-        if arrival_ms is not None and item.head.kind in (Insight.kind, Answer.kind):
-            at = min(at, arrival_ms)
+        at = item.head.at if at_ms is None else at_ms
         row_id = self._db.insert(
             "INSERT INTO node (id, kind, author, audience, at, received_day, data)"
             " VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (id) DO UPDATE"

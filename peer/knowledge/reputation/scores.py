@@ -15,7 +15,7 @@ not count, nor do reports on an insight that the local user has rated.
 
 An item counts once, however many peers rate it. Facts change, so an agent's dispute does not count
 if the item helped on an earlier day (REP-100). These are the raters' UTC days, because a peer that
-joins or returns receives the ratings of many days at once.
+joins or returns receives the ratings of many days at once. `peer.home.ingest` limits backdating.
 
 Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
 name: after `admit --reuse`, items signed by the former holder no longer count.

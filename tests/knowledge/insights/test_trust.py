@@ -228,3 +228,19 @@ def test_later_disputes_hide_an_insight_but_only_a_persons_harms_its_author() ->
     network.send("dee", "all", Dispute(reason="It was never true."), re=insight)
     network.run_rounds(hours=0)
     assert describe_reputation(network.peers["ben"], "eve").bad == 0.5
+
+
+@pytest.mark.costly
+def test_backdated_rating_excuses_no_dispute(monkeypatch: pytest.MonkeyPatch) -> None:
+    """REP-100."""
+    network = make_trusting_network("ann", "ben", "eve")
+    network.run_rounds(hours=24)
+    network.run_rounds(hours=0)
+    with monkeypatch.context() as patch:
+        yesterday_ms = network.clock.wall_ms() - DAY_MS
+        patch.setattr(network.clock, "wall_ms", lambda: yesterday_ms)
+        [lie] = publish(network, "eve")
+        network.send("ben", "all", Endorsement(), re=lie)
+    network.run_rounds(hours=0)
+    record_feedback(network.peers["ann"], [], [lie])
+    assert ("wrong", "ann") in list_counted_evidence(network.peers["ann"], "eve")
