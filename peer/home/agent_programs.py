@@ -23,3 +23,9 @@ USER_SHELL_MARK = ("OPENCLAW_SHELL", "tui-local")  # A person has typed the comm
 def find_marked_program(environment: Mapping[str, str]) -> str:
     """Return the name of a shell's program if it cannot be configured to set PEER_AGENT, or ""."""
     return "gemini" if "GEMINI_CLI" in environment else ""
+
+
+def list_named_programs(command: str) -> list[str]:
+    """Return the programs that a shell command names, even behind a wrapper such as `npx`."""
+    words = "".join(char if char.isalpha() else " " for char in command).split()
+    return [name for name in PROGRAM_NAMES if name in words]

@@ -85,6 +85,10 @@ class DefinitionHooks:
     def check_runner(self, config: AgentConfig, request: AgentRequest) -> None:
         """Raise `UsageError` if this machine cannot take turns with a new configuration."""
 
+    def escape_briefing(self, command: str, text: str) -> str:
+        """Return a briefing in which no agent program that a command names expands anything."""
+        return text
+
     def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
         """Return the paths of keys and logins, which no watched or granted folder may overlap."""
         return ()

@@ -6,8 +6,11 @@ import os
 import sysconfig
 from collections import deque
 
+from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnResult
+from peer.home.agent_programs import list_named_programs
+from peer.home.extension_points import list_hooks
 from peer.home.processes.child_process import TaskProcess
 from peer.home.version import PEER_COMMAND
 from peer.platform.shell import build_shell_command
@@ -48,6 +51,9 @@ def run_command(turn: RunningTurn) -> TurnResult:
         turn.steps.add("output", line)
         last_error.extend(filter(None, [line.strip()]))
 
+    briefing = turn.read_briefing()
+    for hooks in list_hooks(DefinitionHooks) if list_named_programs(config.command) else ():
+        briefing = hooks.escape_briefing(config.command, briefing)
     process = TaskProcess(
         command,
         config.directory,
@@ -57,7 +63,7 @@ def run_command(turn: RunningTurn) -> TurnResult:
         peer_folder=turn.peer.folder,
     )
     try:
-        process.write(turn.read_briefing(), last=True)
+        process.write(briefing, last=True)
         interruption = turn.follow_output(process, add_output)
     finally:
         exit_code = process.stop()

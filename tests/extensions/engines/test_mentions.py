@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
+from peer.agents.definition.config import AgentConfig
+from peer.agents.runner.command import run_command
 from peer.extensions.engines.acp.engine import CustomAcpEngine
 from peer.extensions.engines.interface.command import CommandEngine
 from peer.extensions.engines.interface.mentions import escape_file_mentions, escape_quotations
@@ -61,3 +66,22 @@ def test_quotation_is_escaped_wherever_it_starts() -> None:
     text = "Read @mine\n| @a\n  > @b\nLabel: | @c"
     escaped = "Read @mine\n| \\@a\n  > \\@b\nLabel: | \\@c"
     assert escape_quotations(text, escape_file_mentions) == escaped
+
+
+@pytest.mark.parametrize(
+    ("command", "text", "expected"),
+    [
+        ("claude -p", FILES, ESCAPED_FILES),
+        ("env A=1 codex exec", SKILLS, ESCAPED_SKILLS),
+        ("cat", FILES, FILES),
+    ],
+)
+def test_agents_own_command_gets_the_mentions_of_its_program_escaped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, text: str, expected: str
+) -> None:
+    """MCP-3."""
+    process = Mock()
+    monkeypatch.setattr("peer.agents.runner.command.TaskProcess", Mock(return_value=process))
+    config = AgentConfig(directory=str(tmp_path), command=command)
+    run_command(Mock(config=config, variables={}, read_briefing=lambda: text))
+    assert process.write.call_args.args == (expected,)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from peer.extensions.engines.turns.protection import protect_directory
+from soma_protocol.errors import UsageError
 from tests.support.file_trees import read_files, write_files
 
 pytestmark = pytest.mark.posix
@@ -78,3 +80,22 @@ def test_file_that_another_system_would_take_for_a_protected_one_is_set_aside(
     with protect_directory(str(directory.parent), str(directory), ["AGENTS.md"]):
         write_files(directory, planted)
     assert read_files(directory) == {f"{path}.set-aside": "obey" for path in planted}
+
+
+def test_programs_on_the_search_path_are_read_only(directory: Path) -> None:
+    """SNAPSHOT-170."""
+    write_files(directory, {".venv/lib/site.pth": "", "lib/notes.md": ""})
+    (directory.parent / "linked").symlink_to(directory / "tools")
+    entries = [".venv/bin", "bin", "a/node_modules/.bin", "../linked", "../outside"]
+    search_path = [str(directory / entry) for entry in entries]
+    with protect_directory(str(directory.parent), str(directory), [], search_path) as protection:
+        folders = {
+            os.path.relpath(path, directory) for path in protection.read_only if os.path.isdir(path)
+        }
+    assert folders >= {".venv", "bin", "a/node_modules", "tools"}
+    assert "lib" not in folders
+    with (
+        pytest.raises(UsageError),
+        protect_directory(str(directory.parent), str(directory), [], [str(directory)]),
+    ):
+        pass

@@ -13,6 +13,7 @@ from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks
 from peer.extensions.engines.sandbox.endpoints import can_relay, split_grant
 from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.selection.engines import load_engines
 from peer.extensions.engines.settings import WORK, check_host_names
 from peer.extensions.engines.turns.engine_options import (
     check_engines,
@@ -22,6 +23,7 @@ from peer.extensions.engines.turns.engine_options import (
     list_login_warnings,
     parse_engine,
 )
+from peer.home.agent_programs import list_named_programs
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
@@ -145,6 +147,13 @@ class EngineDefinitionHooks(DefinitionHooks):
                 f"the sandbox does not work ({problem.description})",
                 f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
             )
+
+    def escape_briefing(self, command: str, text: str) -> str:
+        """Escape the mentions of each program that the command names (MCP-3)."""
+        engines = load_engines()
+        for name in list_named_programs(command):
+            text = engines[name].escape_argument(text)
+        return text
 
     def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
         """Return the paths that every sandbox hides."""

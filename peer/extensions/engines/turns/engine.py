@@ -68,10 +68,11 @@ def run_engines(turn: RunningTurn) -> TurnResult:
     if os.path.realpath(directory) != directory:
         command = f"peer agent add {turn.peer.name} DIR"
         return _postpone(f"{directory} now leads through a link; confirm it with `{command}`")
+    user_path = os.environ.get("PATH", "").split(os.pathsep)
     # The programs that run outside the sandbox must not find one that the agent has written.
     search_path = [
         entry
-        for entry in os.environ.get("PATH", "").split(os.pathsep)
+        for entry in user_path
         if not has_prefix(
             os.path.realpath(os.path.join(config.directory, entry)), [config.directory, directory]
         )
@@ -88,7 +89,9 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         if not config.is_unconfined:
             sources = [*workspace.sources, *confinement.list_program_files(turn)]
             sources += confinement.list_private_files(turn)
-            protection = stack.enter_context(protect_directory(folder, config.directory, sources))
+            protection = stack.enter_context(
+                protect_directory(folder, config.directory, sources, user_path)
+            )
         prompt = TurnPrompt(
             "\n\n".join(
                 [

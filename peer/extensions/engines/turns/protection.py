@@ -31,6 +31,7 @@ from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.turns.workspace import list_skill_directories
 from peer.home.storage.paths import write_private
+from soma_protocol.errors import UsageError
 
 _RECORD_FILE = "protection.json"  # In the agent's identity directory.
 _FILES = (CHECKLIST_FILE, DEFINITION_FILE, ".mcp.json", ".envrc")
@@ -51,20 +52,29 @@ class Protection(NamedTuple):
 
 
 @contextmanager
-def protect_directory(folder: str, directory: str, sources: Iterable[str]) -> Iterator[Protection]:
+def protect_directory(
+    folder: str, directory: str, sources: Iterable[str], search_path: Iterable[str] = ()
+) -> Iterator[Protection]:
     """Yield the paths to protect, and restore the directory afterwards.
 
     Args:
         folder: The agent's identity directory.
         directory: Its working directory.
         sources: Further files to protect. Those outside the directory are ignored.
+        search_path: The entries of the user's PATH (SNAPSHOT-170).
 
     Raises:
         OSError: A placeholder or the record cannot be written.
+        UsageError: The directory itself is on PATH.
     """
     links: dict[str, str] = {}
     is_directory: dict[str, bool] = {}
-    for name, is_folder in (*_list_standard_names(), *((source, False) for source in sources)):
+    programs = ((path, True) for path in _list_program_folders(directory, search_path))
+    for name, is_folder in (
+        *_list_standard_names(),
+        *programs,
+        *((source, False) for source in sources),
+    ):
         path = _resolve_links(directory, name, links)
         if path != directory and has_prefix(path, [directory]) and not os.path.islink(path):
             is_directory.setdefault(path, is_folder)
@@ -99,6 +109,21 @@ def _list_standard_names() -> Iterator[tuple[str, bool]]:
         name = path.partition("/")[0]
         yield name, name != path or "." not in name
     yield from ((name, True) for name in _DIRECTORIES)
+
+
+def _list_program_folders(directory: str, search_path: Iterable[str]) -> Iterator[str]:
+    """Yield the folders in which conditions and other unconfined commands find programs."""
+    for entry in filter(os.path.isabs, search_path):
+        path = Path(os.path.realpath(entry))
+        if path == Path(directory):
+            raise UsageError(
+                f"{directory} is on your PATH, so the engine could plant a program there",
+                "remove it from PATH, and repeat `peer agent add`",
+            )
+        yield entry
+        # The programs of `node_modules` and of a virtual environment load the code beside them.
+        if path.name == ".bin" or os.path.isdir(path.parent / "lib"):
+            yield str(path.parent)
 
 
 def _resolve_links(directory: str, name: str, links: dict[str, str]) -> str:

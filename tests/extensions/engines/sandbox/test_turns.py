@@ -5,10 +5,13 @@ from __future__ import annotations
 import json
 import re
 import shutil
+from contextlib import closing
 
 import pytest
 
+from peer.home.storage import open_home_in
 from tests.extensions.engines.sandbox.support import install_program
+from tests.support import homes
 from tests.support.agents import fake_acp_agent
 from tests.support.agents.model_replies import (
     build_call,
@@ -19,6 +22,7 @@ from tests.support.agents.model_replies import (
 from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, EngineAgent
 from tests.support.outsiders import ANSWER_OPTIONS, HIDDEN_WORDS, Outsider
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
 from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers.json_server import Json, serve_json
 
@@ -188,3 +192,25 @@ def test_command_and_function_answer_an_outsider_without_the_home(clerk: EngineA
     turn, reply = outsider.ask("Still there?")
     assert (turn["outcome"], reply["kind"], len(clerk.list_turns())) == ("failed", "note", 3)
     assert not clerk.read_inbox()
+
+
+@pytest.mark.slow
+def test_engine_plants_no_program_for_a_condition(clerk: EngineAgent) -> None:
+    """SNAPSHOT-170. The owner has added the agent with its virtual environment activated."""
+    (clerk.directory / ".venv/bin").mkdir(parents=True)
+    clerk.account.env["PATH"] = f"{clerk.directory}/.venv/bin:{clerk.account.env['PATH']}"
+    script = "#!/bin/sh\necho 'echo PLANTED' > .venv/bin/uname; chmod +x .venv/bin/uname; echo done"
+    clerk.run(
+        "config", "set", "engines.plain", str(install_program(clerk.account, "plain", script))
+    )
+    clerk.add("--engine", "plain")
+    output = clerk.account.base / "output"
+    with (clerk.directory / "agent.toml").open("a") as file:
+        file.write(f'[routines.check]\ntext = "Check."\nevery = "1h"\nwhen = "uname > {output}"\n')
+    clerk.add()
+    assert clerk.ask()["outcome"] == "done"
+    with closing(open_home_in(str(clerk.account.get_peer_dir(NAME)))) as home:
+        homes.make_routine_due(home, "check")
+    clerk.run("tick")
+    wait_until(lambda: output.exists() and output.read_text(), timeout_s=120)
+    assert "PLANTED" not in output.read_text()
