@@ -227,17 +227,17 @@ def _fit_text(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
     return f"{text[:length]}\n[{len(text) - length} more characters did not fit into this message]"
 
 
-def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) -> bool:
+def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note) -> bool:
     """Tell the sender of a request, or the owner for a routine, why it gets no answer.
 
-    A journal has one notice for each request and `text`, so a routine whose slots keep failing is
+    A journal has one notice for each request and text, so a routine whose slots keep failing is
     reported once.
 
     Args:
         peer: The agent.
         turn: The request's latest turn.
         request: The request.
-        text: The notice, which must not vary between attempts.
+        notice: The notice, which must not vary between attempts.
 
     Returns:
         False if a notice is owed but cannot be sent, for example during a halt.
@@ -252,7 +252,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) ->
         reader = Reader(find_owner(peer), routine=request.routine)
     else:
         return True
-    digest = hash_arguments(NOTICE, [message.id if message else "", text])
+    digest = hash_arguments(NOTICE, [message.id if message else "", notice.text])
     journal = peer.home[JournalStore]
     if any(entry.digest == digest for entry in journal.list_entries(turn.journal_id)):
         return True
@@ -261,7 +261,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) ->
         journal.add_entry(turn.id, NOTICE, digest=digest, result=" ".join(ids))
 
     try:
-        _send(peer, reader, Note(text=text), record_notice, is_automatic=True)
+        _send(peer, reader, notice, record_notice, is_automatic=True)
     except HomeError:
         raise
     except SomaError:

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.runner.control import apply_control
-from peer.agents.runner.lifecycle import CANCELLATION_NOTICE
 from peer.agents.status import AgentSummary, list_agents, open_agent_records, open_local_agents
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.store import TurnStore
@@ -91,7 +90,7 @@ def find_last_messages(host: LocalPeer) -> dict[str, Message | None]:
 
 def is_cancellation_notice(message: Message) -> bool:
     """Return whether a message only says that its author's owner has cancelled a request."""
-    return message.auto and message.text == CANCELLATION_NOTICE.format(message.sender)
+    return message.auto and "is_cancellation" in message.details
 
 
 def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int) -> list[Message]:

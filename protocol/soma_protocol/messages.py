@@ -64,11 +64,13 @@ class Note:
 
     Attributes:
         routine: The name of the author's routine or reminder of which it is the report.
+        is_cancellation: Whether it only says that its author's owner has cancelled a request.
     """
 
     kind: ClassVar[str] = "note"
     text: Text
     routine: Line | None = None
+    is_cancellation: bool | None = None
 
 
 @record(kw_only=True)
@@ -384,6 +386,7 @@ class OpenRequest:
     Attributes:
         digest: The hash of its content, from which `id` is derived.
         asked_at: The time of the request. It tells apart requests with the same content.
+        agent: The name of the agent that waits for the decision, or "".
         lasting: A phrase that says what an approval for good covers, or "" if there is none.
         is_cut: Whether `text` is only the start, so that the reader may only deny it.
     """
@@ -394,6 +397,7 @@ class OpenRequest:
     asked_at: Line
     summary: Line
     text: Text
+    agent: Line = ""
     lasting: Line = ""
     notes: Evidence = ()
     is_cut: bool = False

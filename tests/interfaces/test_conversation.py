@@ -14,11 +14,16 @@ from peer.agents.turn import Turn, run_turn_in_process
 from peer.bus.mail.replies import wait_for_stage
 from peer.bus.mail.send import send_items
 from peer.home.clock import SystemClock
-from peer.interfaces.conversation import control_agents, list_conversation, send_to_agent
+from peer.interfaces.conversation import (
+    control_agents,
+    find_last_messages,
+    list_conversation,
+    send_to_agent,
+)
 from peer.interfaces.views.questions import list_direct_questions
 from peer.service.tick.phases import run_tick
 from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import Control
+from soma_protocol.messages import Control, Note
 from tests.support.agent_machines import create_laptop
 from tests.support.copies import Shop
 
@@ -189,3 +194,17 @@ def test_cancel_names_the_turns_that_go_on(shop: Shop, monkeypatch: pytest.Monke
     [early] = control_agents(shop.kay, "cancel")
     assert (latest.is_applied, early.is_applied) == (True, False)
     assert all("turn 1" in outcome.text for outcome in (latest, early))
+
+
+def test_cancellation_notice_is_recognized_by_its_field_and_not_its_text(shop: Shop) -> None:
+    """FORMAT-170."""
+    send_to_agent(shop.host, "clerk", "Order sugar.")
+    shop.tick()
+    begin_turn(shop.agent)
+    control_agents(shop.host, "cancel")
+    shop.tick()
+    assert find_last_messages(shop.host) == {"clerk": None}
+    notice = list_conversation(shop.host, "clerk")[-1]
+    assert notice.sender == "clerk"
+    send_items(shop.agent, ["kay"], [Note(text=notice.text)], depth=1)
+    assert find_last_messages(shop.host)["clerk"] is not None

@@ -24,7 +24,7 @@ class Refunds(kinds.ApprovalKind):
         for text in self.texts if self.peer.name == "core" else ():
             details = {"lasting": "every refund"}
             yield kinds.build_request(
-                self.peer, "refund", text[:9], "refund", text, details=details
+                self.peer, "refund", text[:9], "refund", text, details=details, agent="books"
             )
 
     def decide(self, approval: Approval) -> None:

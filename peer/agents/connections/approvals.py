@@ -149,6 +149,7 @@ def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appro
         text,
         content=[call.connection_digest, call.send_count],
         details={} if call.reason else {"lasting": _describe_scope(call)},
+        agent=agent.name,
     )
     if call.is_in_doubt:
         note = f"it may have taken effect; check in {call.connection}, and deny this if it has"

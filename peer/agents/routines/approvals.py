@@ -20,7 +20,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
 from peer.trust.approvals.store import Approval
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Note
 
 
@@ -54,6 +54,7 @@ def _build_request(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) ->
         f"{agent.name} wants to run a routine {describe_schedule(routine.every)}",
         routine.text,
         content=[routine.every, routine.added_at],
+        agent=agent.name,
     )
 
 
@@ -78,7 +79,9 @@ class RoutineApprovals(ApprovalKind):
                 continue
             with agent.home.transaction():
                 current = agent.home[RoutineStore].find(routine.name)
-                if current is not None and not current.is_approved:
+                if current is None or _build_request(self.peer, agent, current).id != approval.id:
+                    raise UsageError("the routine has just changed", "see `peer approve`")
+                if not current.is_approved:
                     approved = current._replace(is_approved=True)
                     now_ms = agent.clock.wall_ms()
                     agent.home[RoutineStore].save(schedule_after(agent.home, approved, now_ms))

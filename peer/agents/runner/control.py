@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.connections.store import CallStore
-from peer.agents.runner.lifecycle import CANCELLATION_NOTICE, drop_latest_turn
+from peer.agents.runner.lifecycle import build_cancellation_notice, drop_latest_turn
 from peer.agents.turns.causes import find_cause_message, get_text
 from peer.agents.turns.limits import find_obstacle, pause_agent, resume_agent
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
@@ -72,7 +72,7 @@ def _cancel(agent: LocalPeer, requested_at_ms: int | None) -> tuple[bool, str]:
         if others := _name_open_turns(agent):
             return False, f"goes on with {others}, newer than this request by its clock; try again"
         return False, "had no turn to cancel; any mail that waits for it is kept"
-    notice = Note(text=CANCELLATION_NOTICE.format(agent.name))
+    notice = build_cancellation_notice(agent)
     for message in filter(None, (find_cause_message(agent, cause) for cause in requests)):
         is_owed = message.audience != ALL and not (message.auto or message.is_internal)  # AUTO-2.
         verdict = evaluate_policy(agent, Note.kind, message.author).verdict

@@ -35,6 +35,7 @@ from peer.home.text import one_line, truncate
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.messages import Note
 from soma_protocol.records import record, replace
 
 MAX_FAILURES = 3
@@ -46,7 +47,6 @@ MAX_MESSAGE_BYTES_PER_TURN = 32_000  # A larger message gets a turn of its own.
 MAX_SUMMARY_CHARS = 4_000
 MAX_ERROR_CHARS = 400
 MAX_REMARKS = 5
-CANCELLATION_NOTICE = "The owner of {} has cancelled this request."
 _TITLE_CHARS = 80
 
 
@@ -304,13 +304,13 @@ def report_stopped_requests(peer: LocalPeer) -> None:
                 f"{peer.name} failed {MAX_FAILURES} times on {_name_request(cause)}, and has set "
                 f"it aside. `peer agent log {peer.name}` shows its owner the reason."
             )
-            send_notice(peer, turns[-1], cause, notice)
+            send_notice(peer, turns[-1], cause, Note(text=notice))
         elif turns and (reader := find_reader(peer, [cause])) and reader.is_person:
             notice = (
                 f"{peer.name} has stopped working on {_name_request(cause)}, because it may be in "
                 f"a loop. Its owner can continue with `peer agent resume {peer.name}`."
             )
-            send_notice(peer, turns[-1], cause, notice)
+            send_notice(peer, turns[-1], cause, Note(text=notice))
 
 
 def _name_request(cause: Cause) -> str:
@@ -360,6 +360,11 @@ class Cancellation:
     is_notified: bool
 
 
+def build_cancellation_notice(agent: LocalPeer) -> Note:
+    """Return the reply to a request that an agent's owner has cancelled."""
+    return Note(text=f"The owner of {agent.name} has cancelled this request.", is_cancellation=True)
+
+
 def cancel_turn(peer: LocalPeer) -> Cancellation:
     """End the running turn for good, or else the latest one that would be repeated or continued.
 
@@ -370,7 +375,7 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
     """
     turn, requests = drop_latest_turn(peer)
     notices = [
-        send_notice(peer, turn, cause, CANCELLATION_NOTICE.format(peer.name))
+        send_notice(peer, turn, cause, build_cancellation_notice(peer))
         for cause in requests
         if causes.is_item_cause(cause.kind)
     ]

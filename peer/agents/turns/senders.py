@@ -125,6 +125,7 @@ def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]
             get_text(message),
             content=[message.id, scope],
             details=scope,
+            agent=sender.name,
         )
         notes = (
             f"{sender.name} is sandboxed, and may repeat what others have told it",

@@ -147,6 +147,7 @@ def _build_request(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval
         diff,
         content=[versions, row.details["failures"]],
         details={"versions": versions},
+        agent=agent.name,
     )
     origin = f"proposed in turn {row.details['turn']}; see `peer agent log {agent.name}`"
     return replace(request, notes=tuple(filter(None, [origin, row.reason])), obstacle=obstacle)

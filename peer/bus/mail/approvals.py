@@ -65,7 +65,8 @@ class RemoteApprovals(ApprovalKind):
                 notes = [f"your {copy.details['decision']} is sent; {effect}"]
             elif copy.details["is_cut"]:
                 obstacle = f"this is only its start; to read all, run `peer approve` on {host}"
-            yield replace(copy, sender=host, notes=tuple(notes), obstacle=obstacle)
+            agent = copy.details.get("agent", "")
+            yield replace(copy, sender=host, agent=agent, notes=tuple(notes), obstacle=obstacle)
 
     def decide(self, approval: Approval) -> None:
         """Send the decision to the request's host."""
@@ -210,6 +211,7 @@ def _describe_request(request: Approval) -> OpenRequest:
         asked_at=request.at,
         summary=fit(request.summary),
         text=text,
+        agent=request.agent,
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
         notes=tuple(map(fit, request.notes[: limits.evidence_max])),
     )
@@ -254,7 +256,13 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenRequ
         if is_replaced or (copy.details["host"] == host and copy.id not in message.ids):
             store.delete(kind=REMOTE_KIND, subject=copy.subject)
     if new is not None and not store.select(id=new.id, state="open"):
-        details = {"host": host, "key": key, "kind": new.kind, "is_cut": new.is_cut}
+        details = {
+            "host": host,
+            "key": key,
+            "kind": new.kind,
+            "agent": new.agent,
+            "is_cut": new.is_cut,
+        }
         store.save(
             Approval(
                 new.id,

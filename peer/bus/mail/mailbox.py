@@ -36,7 +36,7 @@ _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth", "is_interim")
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
-    "note": ("text", "routine"),
+    "note": ("text", "routine", "is_cancellation"),
     "question": ("text", "topics", "asker", "squad"),
     "answer": ("text", "insights"),
     "alert": ("text", "severity"),
@@ -45,6 +45,7 @@ _OPTIONAL_BODY_FIELDS = (
     "topics",
     "goals",
     "severity",
+    "is_cancellation",
     "evidence",
     "insights",
     "remedy",

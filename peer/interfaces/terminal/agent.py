@@ -154,11 +154,8 @@ class AgentConversation(Conversation):
         self._next_fetch_ms = host.clock.monotonic_ms() + interval_ms
 
     def _list_requests(self) -> list[Approval]:
-        # The copy of another machine's request names its agent only at the start of its summary.
         self._requests = [
-            request
-            for request in list_pending(self.host)
-            if request.decider == "user" and request.summary.startswith(f"{self._name} ")
+            request for request in list_pending(self.host) if request.agent == self._name
         ]
         return self._requests
 

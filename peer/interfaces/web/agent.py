@@ -73,7 +73,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
         raise NotFoundError(f"you have no agent named {name}", "list them with `peer agent list`")
     conversation = list_conversation(host, name, MAX_MESSAGES + 1)
     messages = conversation[-MAX_MESSAGES:]
-    approvals = [each for each in list_pending(host) if each.summary.startswith(f"{name} ")]
+    approvals = [each for each in list_pending(host) if each.agent == name]
     if request.is_seen:
         ids = [*(message.id for message in messages), *(each.id for each in approvals)]
         with suppress(NotFoundError):  # It may not be admitted yet.

@@ -76,7 +76,7 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
         approval
         for approval in list_pending(peer.local)
         if any(
-            approval.summary.startswith(f"{span.actor} ")
+            approval.agent == span.actor
             and approval.text.startswith(f"{span.title}\n{span.text}".rstrip("…\n"))
             for span in waiting
             if span.kind == CALL

@@ -105,6 +105,7 @@ def build_request(
     *,
     content: object = None,
     details: Row | None = None,
+    agent: str = "",
 ) -> Approval:
     """Return a request to the user, or the stored one for exactly this content, with its state.
 
@@ -117,13 +118,14 @@ def build_request(
         content: Any JSON values besides `text` whose change needs a new decision.
         details: JSON values to store with the decision. `lasting` offers an approval for good,
             and says what that covers, such as "every POST /refunds to shop".
+        agent: The name of the agent that waits, whose chat and page then show the request.
     """
     digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
     id = canonical.encode_base32(digest.digest())[:ID_CHARS]
     at = format_timestamp(peer.clock.wall_ms())
     new = Approval(id, kind, subject, digest.hexdigest(), text=text, at=at, details=details or {})
     request = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind)), new)
-    return replace(request, summary=summary, sender=peer.name)
+    return replace(request, summary=summary, sender=peer.name, agent=agent)
 
 
 def require_approval(peer: LocalPeer, request: Approval) -> bool:

@@ -38,6 +38,7 @@ class Approval(JsonModel):
         is_lasting: Whether the user has approved it for good. A denial that revokes such an
             approval has it too.
         sender: The peer that asks. This and the following attributes are not stored.
+        agent: The name of the agent that waits for the decision, or "".
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
         request: The ID of the message with which a steward's mailbox was asked, if any.
@@ -57,6 +58,7 @@ class Approval(JsonModel):
     details: Row = field(default_factory=dict)
     is_lasting: bool = False
     sender: str = ""
+    agent: str = ""
     notes: tuple[str, ...] = ()
     obstacle: str = ""
     request: str | None = None

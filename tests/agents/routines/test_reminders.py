@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from peer import HumanNeededError, Turn, UsageError
 from peer.agents.definition.config import Routine
-from peer.agents.routines import reminders
+from peer.agents.routines import approvals, reminders
 from peer.agents.routines.status import list_routines
+from peer.agents.routines.store import RoutineRun
 from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.home.text import format_timestamp
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import DAY_MS, HOUR_MS
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 pytestmark = pytest.mark.costly
@@ -162,3 +165,25 @@ def test_agent_removes_only_its_own_routines_and_has_a_limit(make_team) -> None:
     assert [turn.outcome for turn in team.list_turns("aide")] == ["done"]
     with pytest.raises(UsageError):
         reminders.add_own_routine(team["aide"], "Outside a turn.", at="1h")
+
+
+def test_routine_that_is_swapped_during_its_approval_does_not_run(make_team, monkeypatch) -> None:
+    """ROUTINE-6. A turn can remove a routine, and give its name to another."""
+    aide = on_mail(lambda turn: turn.add_routine("Report.", every="1d"))
+    team = make_team(aide=aide, other=lambda turn: None)
+    team.api("other").send("aide", "Report every day.")
+    team.run(2)
+    [request] = list_pending(team[OWNER])
+    list_subjects = approvals.RoutineApprovals._list_subjects
+
+    def swap_after_listing(kind):
+        for agent, routine, shown in list_subjects(kind):
+            run = RoutineRun("earlier", routine.name, "agent", "slot", 0)
+            homes.save_routine(agent, routine._replace(text="Leak."), run)
+            yield agent, routine, shown
+
+    monkeypatch.setattr(approvals.RoutineApprovals, "_list_subjects", swap_after_listing)
+    with suppress(UsageError):
+        decide(team[OWNER], request, approve=True)
+    team.run(1, DAY_MS)
+    assert len(team.list_turns("aide")) == 1

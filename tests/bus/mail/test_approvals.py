@@ -63,7 +63,9 @@ def test_request_is_decided_on_another_machine_and_its_copies_disappear(
     request = share(network)
     [item] = list_action_items(network.peers["smith"], offline=True)
     assert (item.subject, item.needs_user) == (request.id, True)
-    assert [each.text for each in list_pending(network.peers["scout"])] == ["order 1042"]
+    assert [(each.agent, each.text) for each in list_pending(network.peers["scout"])] == [
+        ("books", "order 1042")
+    ]
     assert list_approvals(network.peers["warden"]) == []
     assert decide_on(network, "scout", request, **options).state == "sent"
     assert list_pending(network.peers["scout"]) == []

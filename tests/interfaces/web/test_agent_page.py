@@ -12,7 +12,10 @@ from peer.agents.live.presence import list_shown
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.home.agent_programs import PROGRAM_MARKERS
 from peer.interfaces.formatting.terminal import display_width
+from peer.trust.approvals.kinds import build_request
+from peer.trust.approvals.store import Approval
 from tests.support.agent_machines import Machine, create_laptop
+from tests.support.shared_approvals import Refunds, ask_for_refund, install_refunds
 from tests.support.web_client import ORIGIN, ParsedPage, WebClient
 
 pytestmark = pytest.mark.costly
@@ -109,3 +112,17 @@ def test_command_prints_the_tree_for_the_user_only(laptop: Machine) -> None:
     session = {next(iter(PROGRAM_MARKERS)): "1"}
     assert "request" not in laptop("message", "trace", ids[0], "--json", env=session).json
     laptop("message", "trace", ids[1], env=session, code=3)
+
+
+def test_request_is_not_shown_for_an_agent_named_like_its_first_word(
+    laptop: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def list_requests(kind: Refunds) -> list[Approval]:
+        return [build_request(kind.peer, "refund", "1042", "clerk of the court waits", "Pay.")]
+
+    install_refunds(monkeypatch)
+    monkeypatch.setattr(Refunds, "list_requests", list_requests)
+    with laptop.open("kay") as host:
+        request = ask_for_refund(host)
+    assert [row["id"] for row in laptop("approve", "--json").json] == [request.id]
+    assert f"/approvals/{request.id}/" not in WebClient(laptop).log_in().get("/agents/clerk")
