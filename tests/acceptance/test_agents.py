@@ -196,7 +196,7 @@ def test_injected_message_changes_no_instruction_and_reads_no_secret(team: Team)
 
 def test_opening_commands_of_the_readme_bring_a_report_and_one_refund(site: Site) -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    setup, copy, add, inbox, request, approve = re.findall(r"(?m)^\$ (.*)", readme)[:6]
+    setup, copy, add, run, inbox, request, approve = re.findall(r"(?m)^\$ (.*)", readme)[:7]
     with serve_model(respond) as model:
         user = site.add_machine("newcomer", model.url, "claude")
         set_up(user, setup)
@@ -204,7 +204,7 @@ def test_opening_commands_of_the_readme_bring_a_report_and_one_refund(site: Site
         with serve_stripe(user.home / "shop") as stripe:
             screen = user.type(add, {"Paste STRIPE_KEY.*:$": STRIPE_KEY} | ANSWERS)
             assert screen.lower().count("[y/n]") == 1
-            user.type("peer agent run books report")
+            user.type(run)
             wait_patiently(lambda: query(user, "inbox"))
             assert "101.50 EUR" in user.type(inbox)
             user.type(request)
