@@ -34,6 +34,7 @@ from peer.home import keys
 from peer.home.agent_access import list_identity_folders
 from peer.home.agent_facts import find_host_folder, get_agent_directory
 from peer.home.extension_points import list_hooks
+from peer.home.file_search import ListingCache, search_files
 from peer.home.repository import list_working_trees, query_git
 from peer.home.secret_files import list_stored_tokens, load_connection_secrets
 from peer.home.secret_formats import OWN_FORMAT, locate_formats
@@ -99,6 +100,30 @@ class SecretHooks:
     def list_directories(self, peer: LocalPeer) -> list[str]:
         """Return further directories in which the calling agent works."""
         return []
+
+
+class _Fragments:
+    """Strings of at least 11 bytes, which one pass over a text can rule out together.
+
+    Wherever such a string occurs, it covers four bytes that start at a multiple of eight. A text
+    therefore contains no fragment if none of those blocks is part of one.
+    """
+
+    def __init__(self, fragments: list[str]) -> None:
+        self._fragments = fragments
+        data = "\0".join(fragments).encode(errors="replace")
+        self._blocks = {block for offset in range(4) for block in _split_blocks(data[offset:])}
+
+    def find_in(self, text: str) -> list[str]:
+        """Return the fragments that occur in a text."""
+        if self._blocks.isdisjoint(_split_blocks(text.encode(errors="replace"))[::2]):
+            return []
+        return list(filter(text.__contains__, self._fragments))
+
+
+def _split_blocks(data: bytes) -> Sequence[int]:
+    """Return each complete block of four bytes as a number."""
+    return memoryview(data)[: len(data) // 4 * 4].cast("I")
 
 
 class SecretDetector:
@@ -175,13 +200,13 @@ class SecretDetector:
     def _locate_own(self, text: str) -> Iterator[tuple[str, int, int]]:
         yield from locate_formats(text, [OWN_FORMAT])
         yield from self._locate_stored(text)
-        if self._peer is None or not re.search(_WORD, text):
+        if self._peer is None or not (words := list(re.finditer(_WORD, text))):
             return
-        fragments = [fragment for fragment in self._own_fragments if fragment in text]
+        fragments = self._own_fragments.find_in(text)
         for token in (each for each in fragments if re.search("[:.]", each)):  # It spans words.
             for match in re.finditer(re.escape(token), text):
                 yield "a stored token", *match.span()
-        for match in re.finditer(_WORD, text):
+        for match in words:
             is_code = len(match[0]) in (50, 54) and re.fullmatch(_BARE_CODE, match[0])
             if is_code or any(map(match[0].__contains__, fragments)):
                 yield OWN_FORMAT[0], *match.span()
@@ -194,7 +219,7 @@ class SecretDetector:
         return [form for value in long_values for form in _list_encodings(value)]
 
     @cached_property
-    def _own_fragments(self) -> list[str]:
+    def _own_fragments(self) -> _Fragments:
         """The home's access tokens, and parts of its key files in base64 and hexadecimal."""
         fragments = list_stored_tokens(self._peer.folder if self._peer else None)
         for folder in list_identity_folders(self._home) if self._home else ():
@@ -203,7 +228,7 @@ class SecretDetector:
                     for start in range(0, len(material) - _FRAGMENT_BYTES + 1, 3):
                         part = material[start : start + _FRAGMENT_BYTES]
                         fragments += [canonical.encode_base64(part), part.hex()]
-        return fragments
+        return _Fragments(fragments)
 
     @cached_property
     def _known_values(self) -> list[tuple[str, str, str, str]]:
@@ -246,7 +271,9 @@ class SecretDetector:
         """Search a directory. A service may tick every second, so it does that once in a period."""
         peer = self._peer
         if peer is None or not (peer.is_ticking or peer.is_resident):
-            return _search_directory(root, max_directories)
+            is_repeated = max_directories == _MAX_CALLER_DIRECTORIES
+            cache_folder = peer.folder if peer and is_repeated else None
+            return _search_directory(root, max_directories, cache_folder)
         period = peer.clock.monotonic_ms() // _SEARCH_INTERVAL_MS
         if peer.environment_files.get(root, (None,))[0] != period:
             peer.environment_files[root] = (period, _search_directory(root, max_directories))
@@ -345,23 +372,18 @@ def mask_spans(text: str, spans: Iterable[tuple[str, int, int]]) -> str:
     return "".join([*parts, text[position:]])
 
 
-def _search_directory(root: str, max_directories: int) -> Sequence[str]:
-    """Return the environment files below a directory, nearest first, without following links."""
-    paths = []
-    directories = [root]
-    for directory in directories:
-        with suppress(OSError), os.scandir(directory) as entries:
-            listed = list(entries)
-            # One test of all names rules out most directories, and each message comes here.
-            names = "/".join([entry.name for entry in listed]).lower()
-            has_candidate = any(part in names for part in _FILE_NAME_PARTS)
-            for entry in listed:
-                if not entry.is_dir(follow_symlinks=False):
-                    if has_candidate and is_environment_file(entry.name):
-                        paths.append(entry.path)
-                elif len(directories) < max_directories and entry.name not in _SKIPPED_DIRECTORIES:
-                    directories.append(entry.path)
+def _search_directory(root: str, limit: int, cache_folder: str | None = None) -> Sequence[str]:
+    """Return the environment files in up to `limit` directories of a tree, nearest first."""
+    rules = repr((_ENVIRONMENT_FILE, _FILE_NAME_PARTS, _SKIPPED_DIRECTORIES))
+    cache = ListingCache(cache_folder, root, rules) if cache_folder else None
+    paths = search_files(root, _select_environment_files, _SKIPPED_DIRECTORIES, limit, cache)
     return paths[:_MAX_FILES]
+
+
+def _select_environment_files(names: list[str]) -> list[str]:
+    # One test of all names rules out most directories.
+    has_candidate = any(map("/".join(names).lower().__contains__, _FILE_NAME_PARTS))
+    return list(filter(is_environment_file, names)) if has_candidate else []
 
 
 def _read_values(root: str, path: str, follows_links: bool, includes_settings: bool) -> set[str]:

@@ -1,4 +1,4 @@
-"""Measure the free space of a disk, and the space that new files take."""
+"""Measure the free space of a disk and the space that new files take, and classify disks."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ if sys.platform == "win32":
 _EXHAUSTED_BYTES = 512 << 10
 _EXHAUSTED_INODES = 4
 _MAX_WALK_S = 5
+_LOCAL_FILE_SYSTEMS = (b"ext3", b"ext4", b"xfs", b"btrfs", b"zfs", b"f2fs", b"tmpfs", b"overlay")
 
 
 class DiskSpace(NamedTuple):
@@ -47,6 +48,24 @@ def read_disk_space(path: str) -> DiskSpace:
                 bool(disk.f_flag & os.ST_RDONLY),
             )
     return DiskSpace()
+
+
+def list_devices_with_change_times() -> set[int]:
+    """Return the devices on which any change of a directory's entries sets its `st_ctime` at once.
+
+    Windows, FAT, network drives and FUSE do not promise that, so an unknown device is left out.
+    """
+    devices = set[int]()
+    with suppress(OSError, ValueError, IndexError):
+        if sys.platform == "linux":
+            with open("/proc/self/mountinfo", "rb") as mounts:
+                for line in mounts:
+                    if line.partition(b" - ")[2].split()[0] in _LOCAL_FILE_SYSTEMS:
+                        major, minor = line.split()[2].split(b":")
+                        devices.add(os.makedev(int(major), int(minor)))
+        elif sys.platform == "darwin":
+            devices.add(os.stat("/System/Volumes/Data").st_dev)  # It is always APFS.
+    return devices
 
 
 def measure_new_files(paths: Iterable[str], disk: str, since_ms: int) -> tuple[int, int]:

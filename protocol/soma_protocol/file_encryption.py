@@ -19,8 +19,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import field
 
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from soma_protocol.primitives import ChaCha20Poly1305, load_x25519_private_key, load_x25519_public_key
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.hmac import HMAC
 
@@ -50,13 +49,13 @@ class DecryptionKey:
 
     def __init__(self, seed: bytes) -> None:
         """Create the key from a 32-byte RFC 7748 private key."""
-        self._private = X25519PrivateKey.from_private_bytes(seed)
+        self._private = load_x25519_private_key(seed)
         self.public = self._private.public_key().public_bytes_raw()
         self.key = canonical.encode_base64(self.public)
 
     def exchange(self, public_key: bytes) -> bytes:
         """Return the 32-byte X25519 shared secret; raise ValueError for a small-order key."""
-        return self._private.exchange(X25519PublicKey.from_public_bytes(public_key))
+        return self._private.exchange(load_x25519_public_key(public_key))
 
 
 def can_encrypt(key: str) -> bool:

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from soma_protocol.primitives import ChaCha20Poly1305
 
 from soma_protocol import canonical, limits
 from soma_protocol.cache import memoized
