@@ -27,12 +27,13 @@ import os
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal
 
 from peer.home.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
 from peer.home.extension_points import list_hooks
 from peer.home.storage.paths import get_home_root, read_private, write_private
 from soma_protocol.errors import HomeError
+from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
     from subprocess import Popen

@@ -6,7 +6,7 @@ import inspect
 import re
 from collections.abc import Callable, Iterable, Sequence
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import click
 
@@ -14,6 +14,7 @@ from peer.home.storage.paths import expand_user_path
 from peer.home.validation import check_utf8, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.records import NamedTuple
 
 
 class Param(NamedTuple):

@@ -19,12 +19,16 @@ from collections.abc import Iterable, Iterator
 from dataclasses import field
 
 from cryptography.exceptions import InvalidTag
-from soma_protocol.primitives import ChaCha20Poly1305, load_x25519_private_key, load_x25519_public_key
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.hmac import HMAC
 
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
+from soma_protocol.primitives import (
+    ChaCha20Poly1305,
+    load_x25519_private_key,
+    load_x25519_public_key,
+)
 from soma_protocol.records import record
 from soma_protocol.signing import Signer, hkdf_sha256
 

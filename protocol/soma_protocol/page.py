@@ -11,13 +11,13 @@ member and that the page fits its stream.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, Literal, NamedTuple
+from typing import Annotated, Any, Final, Literal
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Erasure, Item, item_hash, parse_item
-from soma_protocol.records import record
+from soma_protocol.records import NamedTuple, record
 from soma_protocol.signing import Envelope, Signer, parse_envelope, pre_auth_encode
 from soma_protocol.wire import (
     AddressText,

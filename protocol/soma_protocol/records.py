@@ -11,20 +11,45 @@ times faster than the shared one.
 
 `__post_init__`, `InitVar` and `order` are not supported. Modules that define records need `from
 __future__ import annotations`.
+
+`NamedTuple` likewise replaces that of `typing`, which compiles the annotation of every field. It
+gives the same classes in half the time, except that they cannot be generic.
 """
 
 from __future__ import annotations
 
+from collections import namedtuple
 from collections.abc import Callable
 from copy import copy
 from dataclasses import MISSING, Field, FrozenInstanceError, field, make_dataclass
 from operator import attrgetter
-from typing import Any, TypeVar, dataclass_transform, overload
+from typing import TYPE_CHECKING, Any, TypeVar, dataclass_transform, overload
 
 T = TypeVar("T")
 
 
 _GENERATE_INIT_THRESHOLD = 100  # After this many instances, generating `__init__` pays off.
+
+
+class _NamedTupleType(type):
+    """Turns a class statement into a call of `collections.namedtuple`."""
+
+    def __new__(cls, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> Any:
+        fields = list(namespace["__annotations__"])
+        defaults = {each: namespace.pop(each) for each in fields if each in namespace}
+        if len(bases) > 1 or list(defaults) != fields[len(fields) - len(defaults) :]:
+            raise TypeError(f"{name} must have no other base, and its defaults must come last")
+        make_class: Any = namedtuple
+        tuple_class = make_class(name, fields, defaults=defaults.values())
+        for attribute, value in namespace.items():
+            setattr(tuple_class, attribute, value)
+        return tuple_class
+
+
+if TYPE_CHECKING:
+    from typing import NamedTuple as NamedTuple  # noqa: PLC0414 - The alias exports it.
+else:
+    NamedTuple = type.__new__(_NamedTupleType, "NamedTuple", (), {})
 
 
 class _RecordInfo:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from math import fsum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
@@ -32,7 +32,7 @@ from soma_protocol.messages import (
 )
 from soma_protocol.page import ALL, Page, verify_page
 from soma_protocol.page import TYPE as PAGE
-from soma_protocol.records import record, replace
+from soma_protocol.records import NamedTuple, record, replace
 
 if TYPE_CHECKING:
     from soma_protocol.peer_documents import Card, Receipt

@@ -15,7 +15,8 @@ import re
 import unicodedata
 from collections.abc import Iterator
 from functools import cache
-from typing import NamedTuple
+
+from soma_protocol.records import NamedTuple
 
 # English function words, the remains of contractions, and words that only frame a request.
 _STOP_WORD_TEXT = """

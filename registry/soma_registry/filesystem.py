@@ -18,7 +18,6 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import NamedTuple
 
 from soma_protocol.errors import (
     MissingError,
@@ -27,6 +26,7 @@ from soma_protocol.errors import (
     ShareFullError,
     ShareUnavailableError,
 )
+from soma_protocol.records import NamedTuple
 from soma_registry.interface import (
     Rank,
     is_listed,

@@ -6,9 +6,9 @@ Every member may create files in an inbox, under names that start with its own.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
 
 from soma_protocol import limits
+from soma_protocol.records import NamedTuple
 from soma_registry import layout
 from soma_registry.interface import Share, is_listed
 from soma_registry.layout import PageName

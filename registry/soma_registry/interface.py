@@ -79,10 +79,11 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, lru_cache
 from itertools import chain, islice
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from soma_protocol.cache import memoized
 from soma_protocol.errors import MissingError, OversizedError, ShareError, SpecialFileError
+from soma_protocol.records import NamedTuple
 
 MAX_NAME_CHARS = 127  # This excludes the leading dot of a hidden name.
 MAX_PATH_CHARS = 240  # With the root's path, this stays below Windows' limit of 260.

@@ -20,9 +20,10 @@ temporary files of sync tools. Numbers are decimal without leading zeros. This m
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from soma_protocol import limits
+from soma_protocol.records import NamedTuple
 from soma_registry.interface import LazyPattern
 
 MARKER = "NETWORK.json"

@@ -7,10 +7,10 @@ are in the author's folder, so only the author writes to them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
 
 from soma_protocol import limits
 from soma_protocol.errors import MissingError, SpecialFileError
+from soma_protocol.records import NamedTuple
 from soma_registry import layout, peer_folder
 from soma_registry.interface import Share
 from soma_registry.layout import PageName

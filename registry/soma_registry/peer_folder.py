@@ -14,7 +14,6 @@ Peers are enumerated from the signed roster, never by listing `peers/`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
 
 from soma_protocol import limits
 from soma_protocol.errors import (
@@ -26,6 +25,7 @@ from soma_protocol.errors import (
     SpecialFileError,
     UndecryptableError,
 )
+from soma_protocol.records import NamedTuple
 from soma_registry import layout
 from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share, is_listed

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from peer.agents.connections.transport import Call
 from peer.home.storage.database import Store, make_placeholders
+from soma_protocol.records import NamedTuple
 
 CALL = "call"  # The kind of a call's journal entry, of its cause and of its approval.
 CallState = Literal[

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from peer.home.storage.database import Store
+from soma_protocol.records import NamedTuple
 
 # The kinds of entry that the core adds; see `JournalEntry`.
 ITEM = "item"

@@ -11,11 +11,12 @@ import json
 import re
 from collections.abc import Collection, Iterator, Sequence
 from itertools import accumulate, combinations
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from peer.agents.turns.causes import MESSAGE_KINDS
 from peer.home.storage.database import Store
 from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER
+from soma_protocol.records import NamedTuple
 from soma_protocol.words import list_derived_words, list_word_marks
 
 Source = Literal["item", "turn", "journal_entry", "file"]

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from peer.home.storage.database import Store, make_placeholders
+from soma_protocol.records import NamedTuple
 
 Author = Literal["owner", "agent", "default"]
 Trigger = Literal["slot", "when", "watch", "manual"]

@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import IO, Any, Literal, NamedTuple, get_args
+from typing import IO, Any, Literal, get_args
 
 from peer.agents.snapshots.scan import list_parents
 from peer.home import lock
@@ -30,6 +30,7 @@ from peer.platform.files import sync_folder
 from peer.platform.process_trees import NO_WINDOW
 from peer.platform.programs import absolute_path_entries, find_program
 from soma_protocol.errors import SomaError
+from soma_protocol.records import NamedTuple
 
 STORE_FOLDER = "snapshots"
 MAX_HISTORY_BYTES = 512 << 20  # Beyond the size of the latest snapshot.

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from peer.home.storage.database import Store, make_placeholders
-from soma_protocol.records import record
+from soma_protocol.records import NamedTuple, record
 
 CANCELLED = "its owner has cancelled it"
 TurnOutcome = Literal["running", "done", "failed"]

@@ -8,7 +8,6 @@ author may have rewritten, and of unannounced pages. Deferred work is reported.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
 
 from peer.bus.delivery.store_pages import PageFile, PageResult, PendingPage
 from peer.bus.delivery.verify_pages import accept_page, reject_undecryptable_page
@@ -19,6 +18,7 @@ from peer.trust.governance.authorization import Authorization
 from soma_protocol import limits
 from soma_protocol.errors import ShareError, UndecryptableError
 from soma_protocol.page import ALL
+from soma_protocol.records import NamedTuple
 from soma_registry import outbox
 from soma_registry.layout import PageName
 

@@ -15,7 +15,7 @@ import re
 from contextlib import suppress
 from itertools import chain
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 from peer.bus.delivery import remote_epochs, spending
 from peer.bus.delivery.heartbeat_age import date_heartbeat, measure_heartbeat_age_ms
@@ -44,6 +44,7 @@ from soma_protocol.governance.documents import ORDER, Member
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
 from soma_protocol.peer_documents import LIFECYCLES, Heartbeat, verify_heartbeat
+from soma_protocol.records import NamedTuple
 from soma_registry import layout, peer_folder
 from soma_registry.interface import content_digest
 

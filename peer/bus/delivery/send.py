@@ -15,7 +15,7 @@ are written, so a rewrite uses the current key. Without a cluster key, feed item
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.bus.delivery import agent_keys, key_state
 from peer.bus.delivery.read_receipts import is_acknowledged, read_receipt
@@ -29,6 +29,7 @@ from soma_protocol.errors import MissingError, ShareDeniedError, ShareError, Spe
 from soma_protocol.file_encryption import encrypted_size, read_key_id
 from soma_protocol.messages import Item
 from soma_protocol.page import ALL, PageHeader, build_page
+from soma_protocol.records import NamedTuple
 from soma_registry import inbox, outbox, peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.layout import PageName

@@ -11,12 +11,11 @@ import os
 import shutil
 from collections.abc import Mapping
 from threading import Thread
-from typing import NamedTuple
 
 from peer.home.local_peer import HealthCheck, LocalPeer
 from peer.home.safe_call import call_safely
 from soma_protocol.health_issues import HealthIssue, validate_issue
-from soma_protocol.records import replace
+from soma_protocol.records import NamedTuple, replace
 
 DISK_CRITICAL_PERCENT = 97
 DISK_CRITICAL_FREE_MIB = 100

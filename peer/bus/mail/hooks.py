@@ -7,9 +7,10 @@ Without them, a peer has one inbox, and `peer.bus.mail.access` alone decides wha
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.home.extension_points import list_hooks
+from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
     from peer.home.caller import Caller

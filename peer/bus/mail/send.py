@@ -61,7 +61,7 @@ from peer.home.validation import (
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
-from peer.trust.governance.secret_screening import screen_body
+from peer.trust.governance.secret_screening import screen_bodies
 from peer.trust.policy import show
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
@@ -561,18 +561,18 @@ def _compose_all(
 ) -> dict[Recipient, list[Item]]:
     """Build one item for each recipient and body."""
     detector = SecretDetector(peer)
-
-    def compose(body: Body, recipient: Recipient) -> Item:
-        if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
-            raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
+    composed = {}
+    for recipient in recipients:
+        for body in bodies if recipient.address == peer.address else ():
+            if not isinstance(body, _MESSAGE_BODIES):
+                raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
         addressed = replace(options, to_session=recipient.session) if recipient.session else options
         is_public = not encrypt and recipient.address != peer.address
-        body = screen_body(
-            peer, body, is_automatic=options.depth > 0, is_public=is_public, detector=detector
+        screened = screen_bodies(
+            peer, bodies, is_automatic=options.depth > 0, is_public=is_public, detector=detector
         )
-        return compose_item(peer, body, addressed)
-
-    return {recipient: [compose(body, recipient) for body in bodies] for recipient in recipients}
+        composed[recipient] = [compose_item(peer, body, addressed) for body in screened]
+    return composed
 
 
 def _send_composed(
@@ -595,8 +595,7 @@ def _send_composed(
     with peer.home.db.pin_data_version():
         _check_cross_cluster_size(peer, composed)
         for audience, items in composed.items():
-            for item in items:
-                charter_rules.require_not_forbidden(peer, item, audience)
+            charter_rules.require_none_forbidden(peer, items, audience)
         full_windows = _list_full_windows(peer, audiences)
     warnings = _check_remote_addresses(peer, audiences, refresh=reachable)
     if options.re is None:  # A reply waits for its session, and its writer did not type the name.
@@ -762,8 +761,8 @@ def _hold_for_approval(
 ) -> list[str]:
     """Hold the items that need approval and return their ids."""
     held_ids = []
-    for item in composed:
-        decision = charter_rules.require_not_forbidden(peer, item, audience)
+    decisions = charter_rules.require_none_forbidden(peer, composed, audience)
+    for item, decision in zip(composed, decisions, strict=True):
         if decision.verdict != "approve":
             continue
         from peer.trust.approvals import signed

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import zlib
 from contextlib import closing, suppress
-from typing import NamedTuple
 
 from peer.extensions.chat.settings import DISCORD, NOTIFY, TELEGRAM
 from peer.extensions.chat.state_keys import (
@@ -28,6 +27,7 @@ from peer.home.storage.mail.messages import MAIL_KINDS_SQL
 from peer.home.storage.paths import DATABASE_FILE
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError
+from soma_protocol.records import NamedTuple
 
 SCAN_LOCK = "notify.lock"
 READ_LOCK = "chat.lock"  # Held while the chat is read, and by a resident process that can read it.

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+
+from soma_protocol.records import NamedTuple
 
 MIN_FLOOR_BYTES = 16 << 20
 _MAX_FLOOR_BYTES = 2 << 30

@@ -15,7 +15,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, TypeVar
 
 from peer.home.caller import is_called_by_agent
 from peer.home.config.setting_checks import (
@@ -28,7 +28,7 @@ from peer.home.config.setting_sections import Section, SettingValue, define_sett
 from peer.home.extension_points import ExtensionPoint
 from peer.platform.encoding import open_text
 from soma_protocol.errors import UsageError
-from soma_protocol.records import record, replace
+from soma_protocol.records import NamedTuple, record, replace
 
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
 
 from peer.home.storage.database import ChangeStamp, Database, Store
+from soma_protocol.records import NamedTuple
 
 
 class Neighbour(NamedTuple):

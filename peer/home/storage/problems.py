@@ -8,10 +8,11 @@ open until it is resolved. `peer.interfaces.views.action_items` shows the open o
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from peer.home.storage.database import Store
 from soma_protocol import DAY_MS
+from soma_protocol.records import NamedTuple
 from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:

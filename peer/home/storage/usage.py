@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from peer.home.storage.database import Store
 from soma_protocol import DAY_MS
+from soma_protocol.records import NamedTuple
 
 # A cost that an engine omits is estimated. The turn of a command or a function has no known usage.
 _SELECT_TURN_USAGE = (

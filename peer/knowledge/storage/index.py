@@ -11,12 +11,12 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 from peer.home.storage.database import Row, Store
 from peer.home.storage.nodes import INDEX_EXISTS_SQL, SEARCHABLE_KINDS, extract_index_text
 from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol import canonical
+from soma_protocol.records import NamedTuple
 
 # The matches ranked per query. Ranking takes 1 to 2 µs for each.
 MAX_SCANNED_MATCHES = 2_000

@@ -14,7 +14,7 @@ them, so it imports little. The stages are, in order:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Literal, NamedTuple, get_args
+from typing import Literal, get_args
 
 from peer.home.extension_points import list_manifests
 from peer.home.local_peer import LocalPeer
@@ -24,6 +24,7 @@ from peer.home.tick_report import TickReport
 from peer.trust.governance import refresh
 from peer.trust.governance.authorization import Authorization, get_authorization
 from soma_protocol.names import get_worker_pool
+from soma_protocol.records import NamedTuple
 from soma_registry.layout import PageName
 
 Stage = Literal["processed", "sending", "retention", "written", "ended"]

@@ -120,6 +120,16 @@ def require_not_forbidden(peer: LocalPeer, item: Item, audience: str) -> PolicyD
     return decision
 
 
+def require_none_forbidden(
+    peer: LocalPeer, items: list[Item], audience: str
+) -> list[PolicyDecision]:
+    """Return the result of `require_not_forbidden` for each item, and decide equal cases once."""
+    cases = [(item.head.kind, item.head.is_by_user) for item in items]
+    examples = dict(zip(cases, items, strict=True))
+    decisions = {case: require_not_forbidden(peer, examples[case], audience) for case in examples}
+    return [decisions[case] for case in cases]
+
+
 def _evaluate_kind(
     peer: LocalPeer, auth: Authorization, kind: str, audience: str
 ) -> PolicyDecision:

@@ -13,7 +13,7 @@ that is already public, and tasks are screened when they are submitted.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 from peer.home.agent_access import is_closed_in_any_home
@@ -54,6 +54,18 @@ def refuse_secrets(
     """
     detector = detector or SecretDetector(peer)
     is_user = not get_agent_name(peer.caller)
+    _check_text(peer, detector, text, label, is_user=is_user, is_public=is_public)
+
+
+def _check_text(
+    peer: LocalPeer,
+    detector: SecretDetector,
+    text: str,
+    label: str,
+    *,
+    is_user: bool,
+    is_public: bool,
+) -> None:
     if not is_user and detector.mask_own(text) != text:
         raise SecretError(
             f"{label} contains a key, code or token of a peer network, or a connection's secret, "
@@ -93,33 +105,56 @@ def screen_body(
     is_public: bool = True,
     detector: SecretDetector | None = None,
 ) -> BodyT:
-    """Return the body to send in place of an outgoing one.
+    """Return the body to send in place of an outgoing one; see `screen_bodies`."""
+    return screen_bodies(
+        peer, [body], is_automatic=is_automatic, is_public=is_public, detector=detector
+    )[0]
+
+
+def screen_bodies(
+    peer: LocalPeer,
+    bodies: Sequence[BodyT],
+    *,
+    is_automatic: bool,
+    is_public: bool = True,
+    detector: SecretDetector | None = None,
+) -> Sequence[BodyT]:
+    """Return the bodies to send in place of outgoing ones.
 
     Args:
         peer: The sender, with its caller.
-        body: The body.
+        bodies: The bodies.
         is_automatic: Whether to mask secrets instead of refusing them.
-        is_public: Whether it leaves the home without `encrypt`. Otherwise only this software's
+        is_public: Whether they leave the home without `encrypt`. Otherwise only this software's
             own secrets count.
         detector: The detector that a batch shares, because each one searches for environment files.
 
     Raises:
-        SecretError: The item is not automatic, and has a secret that the caller may not send.
+        SecretError: An item is not automatic, and has a secret that the caller may not send.
     """
-    if body.kind in list_kinds_with("unscreened"):
-        return body
+    unscreened = list_kinds_with("unscreened")
     detector = detector or SecretDetector(peer)
     if is_automatic:
-        return _mask_body(body, detector.mask if is_public else detector.mask_own)
+        mask = detector.mask if is_public else detector.mask_own
+        return [body if body.kind in unscreened else _mask_body(body, mask) for body in bodies]
+    is_user = not get_agent_name(peer.caller)
+    for body in bodies:
+        if body.kind not in unscreened:
+            label = "the message" if body.kind == "note" else f"the {body.kind}"
+            _check_text(
+                peer, detector, _join_texts(body), label, is_user=is_user, is_public=is_public
+            )
+    return bodies
+
+
+def _join_texts(body: Body) -> str:
     texts = [getattr(body, name, None) or "" for name in _TEXT_FIELDS]
     for name in _LIST_FIELDS:
         texts += getattr(body, name, ())
     if isinstance(body, Insight):
         texts += [*body.triggers.paths, *body.triggers.errors] if body.triggers else []
         texts += [body.source.path or ""] if body.source else []
-    label = "the message" if body.kind == "note" else f"the {body.kind}"
-    refuse_secrets(peer, "\n".join(texts), label, is_public=is_public, detector=detector)
-    return body
+    return "\n".join(texts)
 
 
 def _mask_body(body: BodyT, mask: Callable[[str], str]) -> BodyT:

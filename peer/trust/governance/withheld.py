@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from peer.home.effective_documents import get_effective_document
 from peer.home.local_peer import LocalPeer
@@ -28,6 +28,7 @@ from peer.trust.governance.authorization import (
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import ORDER
+from soma_protocol.records import NamedTuple
 from soma_registry import layout
 
 if TYPE_CHECKING:

@@ -17,7 +17,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from cryptography.exceptions import InvalidTag
-from soma_protocol.primitives import ChaCha20Poly1305
 
 from soma_protocol import canonical, limits
 from soma_protocol.cache import memoized
@@ -47,6 +46,7 @@ from soma_protocol.governance.trust import (
     Trust,
     build_historical_trust,
 )
+from soma_protocol.primitives import ChaCha20Poly1305
 from soma_protocol.records import replace
 from soma_protocol.signing import convert_to_x25519, hkdf_sha256
 

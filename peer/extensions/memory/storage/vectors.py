@@ -15,12 +15,12 @@ have yet to be deleted from that index.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import NamedTuple
 
 from peer.home.storage.database import Database, Store
 from peer.home.storage.nodes import SEARCHABLE_KINDS
 from peer.knowledge.storage.index import NodeFilter
 from soma_protocol import canonical
+from soma_protocol.records import NamedTuple
 
 SEGMENT_ROWS = 2_048
 _BATCH = 500  # Deletions per request.

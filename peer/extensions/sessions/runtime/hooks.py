@@ -6,9 +6,10 @@ The hook that runs for every prompt imports this module and its subclasses.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.home.extension_points import list_hooks
+from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from peer.bus.mail.wake_reasons import DESCRIPTIONS
 from peer.extensions.sessions.runtime.registry import SESSION_TIMEOUT_MS, list_live_sessions
@@ -11,6 +10,7 @@ from peer.extensions.sessions.runtime.withheld import predict_obstacle
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
+from soma_protocol.records import NamedTuple
 
 
 class _Session(NamedTuple):

@@ -10,11 +10,12 @@ A store that routes a message, records a wake-up or marks a message as read also
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal
 
 from peer.home.storage.database import Store
 from peer.home.storage.mail.message_events import READ, ROUTED
 from peer.home.storage.mail.messages import IN_INBOX_SQL
+from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
     from soma_protocol.messages import ItemHead

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from peer.home.storage.database import Store
+from soma_protocol.records import NamedTuple
 
 
 class ClusterSession(NamedTuple):

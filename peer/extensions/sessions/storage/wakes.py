@@ -7,7 +7,7 @@ except for `age_ms`.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from peer.extensions.sessions.storage.agent_sessions import SessionEventStore
 from peer.home.storage.database import Database, Store
@@ -17,6 +17,7 @@ from peer.home.storage.mail.message_events import (
     WITHHELD,
     WOKEN,
 )
+from soma_protocol.records import NamedTuple
 
 END_OF_TURN = "end-of-turn"  # The mechanism that continues a turn instead of starting one.
 WakeState = Literal["pending", "confirmed", "failed"]

@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import field
 from functools import lru_cache
-from typing import Any, Final, Literal, NamedTuple, TypedDict
+from typing import Any, Final, Literal, TypedDict
 
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.tasks.storage.options import (
@@ -25,7 +25,7 @@ from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.extensions.tasks.wire.tasks import Lifecycle, Outcome, ReasonCode, State
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Attachment
-from soma_protocol.records import record
+from soma_protocol.records import NamedTuple, record
 
 LOCAL_PEER: Final = ""  # Stands for the local peer's address as a submitter or coordinator.
 # The values of `Task.assignee` other than an address.

@@ -6,9 +6,8 @@ when to escalate.
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from peer.home.storage.database import Store
+from soma_protocol.records import NamedTuple
 
 
 class SentEscalation(NamedTuple):

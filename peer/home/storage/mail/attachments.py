@@ -7,9 +7,10 @@ are in `peer.home.storage.mail.blobs`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.home.storage.database import Store
+from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
     from soma_protocol.messages import Item

@@ -15,7 +15,7 @@ from _thread import get_ident
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from peer.home.storage.paths import make_private_folder, open_private
 from peer.platform.files import (
@@ -27,6 +27,7 @@ from peer.platform.files import (
 )
 from peer.platform.locks import try_lock
 from soma_protocol.errors import HomeError
+from soma_protocol.records import NamedTuple
 
 BLOB_FOLDER = "blobs"
 CHUNK_BYTES = 1024 * 1024

@@ -7,9 +7,9 @@ author, whose home stores them for the sent message. Times are wall-clock millis
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from peer.home.storage.database import Store
+from soma_protocol.records import NamedTuple
 
 ROUTED = "routed"
 WITHHELD = "withheld"

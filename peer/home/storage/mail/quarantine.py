@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from peer.home.storage.database import Database, Store
 from soma_protocol import limits
 from soma_protocol.errors import OversizedError, RuleError, ShareError, SpecialFileError
+from soma_protocol.records import NamedTuple
 from soma_protocol.remote_text import RemoteText
 
 

@@ -9,8 +9,6 @@ below it.
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from peer.home.extension_points import list_hooks
 from peer.home.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Store
 from peer.home.storage.hooks import StorageHooks
@@ -18,6 +16,7 @@ from peer.home.storage.lasting_sql import LASTING_ITEM_SQL
 from peer.home.storage.mail.erasures import strip_content
 from peer.home.storage.mail.messages import IN_INBOX_SQL
 from peer.home.storage.mail.sent import WITHDRAWN
+from soma_protocol.records import NamedTuple
 
 
 class AgeCutoff(NamedTuple):

@@ -7,7 +7,7 @@ page is *open* until a receipt from its recipient acknowledges it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.home.storage.database import (
     NEXT_ITEM_ID_SQL,
@@ -17,6 +17,7 @@ from peer.home.storage.database import (
     Store,
 )
 from peer.home.storage.mail.messages import MAIL_KINDS_SQL
+from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
     from soma_protocol.messages import Item
