@@ -34,6 +34,7 @@ BARE = "python -c pass"
 HELP = "peer --help"
 INBOX = "peer inbox --json"
 SEND = "peer send"
+LARGE_SEND = "peer send, in a large repository"
 ACKNOWLEDGED_SEND = "peer send, a new receipt"
 HOOK = "peer hook PreToolUse"
 EDIT_HOOK = "peer hook PreToolUse, an edit"
@@ -49,6 +50,7 @@ BOUNDS = {
     HELP: 4,
     INBOX: 6,
     SEND: 9,
+    LARGE_SEND: 11,
     ACKNOWLEDGED_SEND: 12,
     IDLE_TICK: 11,
     BUSY_TICK: 15,
@@ -61,6 +63,12 @@ INSIGHTS = 10_000
 TRIGGER_BOUND = 4
 MAX_MEMORY_MIB = 60
 MAX_UNACKNOWLEDGED = 8
+LARGE_DIRECTORIES = 2_500  # More than the search for environment files enters.
+# Several of its words make the detector of secrets look more closely.
+REPORT = (
+    "The token refresh in src/payments/stripe_webhooks.py fails since commit 9f8e7d6c5b4a39281706. "
+    "Ask ops@example.org about task-12."
+)
 TARGETS = (
     *(f"{command}: at most {bound} times as long as {BARE}" for command, bound in BOUNDS.items()),
     f"a tool hook that shows none of {INSIGHTS:,} insights: at most {TRIGGER_BOUND} times {BARE}",
@@ -89,6 +97,7 @@ def run(rounds: int) -> None:
             HELP: lambda: commands.time_command("--help"),
             INBOX: lambda: commands.time_command("inbox", "--as", "core", "--json"),
             SEND: commands.send,
+            LARGE_SEND: commands.send_from_large_repository,
             ACKNOWLEDGED_SEND: commands.acknowledged_send,
             IDLE_TICK: commands.idle_tick,
             BUSY_TICK: commands.busy_tick,
@@ -155,6 +164,17 @@ def _add_results(peer: LocalPeer, repository: Path) -> None:
     assert peer.home[TaskStore].count_by_state() == {"done": TASKS_PER_STATE}
 
 
+def _make_large_repository(top: Path) -> None:
+    """Create a working tree with many files, and with passwords in an environment file."""
+    for number in range(LARGE_DIRECTORIES):
+        directory = top / f"app{number // 50}" / f"package{number % 50}"
+        directory.mkdir(parents=True)
+        for index in range(10):
+            (directory / f"module{index}.py").touch()
+    (top / ".env").write_text("PORT=8080\nDB_PASSWORD=plum-Tree7\nCACHE=redis://:pear42@cache\n")
+    run_git(top, "init", "-q")
+
+
 def _add_tasks(peer: LocalPeer) -> None:
     """Add tasks that are done, failed, cancelled, waiting for an answer, and blocked by those."""
 
@@ -195,6 +215,8 @@ class _Commands:
             "PYTHONDONTWRITEBYTECODE": "",
             "PYTHONPYCACHEPREFIX": os.path.join(network.home, "compiled"),
         }
+        self._large_repository = Path(network.home).with_name("large")
+        _make_large_repository(self._large_repository)
         core = network.peers["core"]
         deliver(network.peers["scout"], core, make_notes(3))
         run_tick(core)  # This gives the inbox something to show.
@@ -209,13 +231,13 @@ class _Commands:
             for name in ("scout", "librarian")
         ]
 
-    def time_process(self, command: Sequence[str], stdin: str = "") -> float:
+    def time_process(self, command: Sequence[str], stdin: str = "", cwd: str = "") -> float:
         """Return the run time of a process in seconds, and raise if it fails."""
 
         def work() -> None:
             process = subprocess.run(
                 command,
-                cwd=self._folder,
+                cwd=cwd or self._folder,
                 env=self._environment,
                 input=stdin.encode(),
                 stdout=subprocess.DEVNULL,
@@ -270,12 +292,16 @@ class _Commands:
             [*self._program, "hook", event, *options], json.dumps(call | fields)
         )
 
-    def send(self) -> float:
+    def send(self, text: str = "a line of text", cwd: str = "") -> float:
         if self._unacknowledged == MAX_UNACKNOWLEDGED:
             run_tick(self._peers["librarian"])
             self._unacknowledged = 0
         self._unacknowledged += 1
-        return self.time_command("send", "--as", "smith", "librarian", "a line of text")
+        command = [*self._program, "send", "--as", "smith", "librarian", text]
+        return self.time_process(command, cwd=cwd)
+
+    def send_from_large_repository(self) -> float:
+        return self.send(REPORT, str(self._large_repository))
 
     def acknowledged_send(self) -> float:
         """Time a send that has to verify the receipt for the previous one."""

@@ -14,12 +14,13 @@ The cache holds names, never contents. A missing, damaged or unwritable one only
 
 from __future__ import annotations
 
-import json
 import os
 import zlib
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
+
+import orjson
 
 from peer.home.clock import SystemClock
 from peer.platform.disks import list_devices_with_change_times
@@ -51,13 +52,16 @@ class ListingCache:
         with suppress(OSError, ValueError), open(self._path, "rb") as file:
             checksum, data = int(file.readline()), file.read()
             if checksum == zlib.crc32(data, self._seed):
-                return dict(json.loads(data))
+                return dict(orjson.loads(data))
         return {}
 
     def save(self, listings: dict[str, _Listing]) -> None:
         """Replace the listings. The checksum exposes an interrupted or concurrent write."""
-        data = json.dumps(listings, separators=(",", ":")).encode()
-        with suppress(OSError), open(self._path, "wb", opener=partial(os.open, mode=0o600)) as file:
+        with (
+            suppress(OSError, orjson.JSONEncodeError),  # A name need not be valid UTF-8.
+            open(self._path, "wb", opener=partial(os.open, mode=0o600)) as file,
+        ):
+            data = orjson.dumps(listings)
             file.write(b"%d\n%b" % (zlib.crc32(data, self._seed), data))
 
 

@@ -24,7 +24,6 @@ import binascii
 import json
 import os
 import re
-import string
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -56,6 +55,7 @@ _SEARCH_INTERVAL_MS = 60_000
 _GIT_TIMEOUT_S = 5.0
 _FRAGMENT_BYTES = 9  # A multiple of three, so that its base64 is part of the whole key's.
 
+_VISIBLE_ASCII = bytes(range(ord("!"), ord("~") + 1)).decode()
 _WORD = r"[A-Za-z0-9_+/-]{20,}"
 # A code has a checksum of 4 characters and 50 more, which suffice to use it. The last six encode
 # an expiry between 2025 and 2075.
@@ -186,7 +186,7 @@ class SecretDetector:
 
     def find_unfinished_start(self, text: str) -> int:
         """Return the offset from which the end of a growing text may be the start of a secret."""
-        start = len(text.rstrip(string.ascii_letters + string.digits + string.punctuation))
+        start = len(text.rstrip(_VISIBLE_ASCII))
         for form in (*self._connection_secrets, *(known[0] for known in self._known_values)):
             offsets = range(max(len(text) - len(form), 0), start)
             start = next((offset for offset in offsets if form.startswith(text[offset:])), start)

@@ -13,7 +13,6 @@ import os
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import PurePath
 from typing import IO
 
 from peer.platform.files import (
@@ -204,6 +203,12 @@ def _create_and_compare(root: str, components: Sequence[str]) -> int:
 
 def _split_below(root: str, path: str) -> Sequence[str]:
     """Return the components of a path below `root`, judging by its text alone."""
+    if os.sep == "/" and root.startswith("/") and not root.endswith("/") and "\0" not in path:
+        names = path.removeprefix(f"{root}/").split("/")
+        if {"", ".", ".."}.isdisjoint(names):
+            return tuple(names)
+    from pathlib import PurePath  # Deferred: `peer send` reads only such plain paths.
+
     relative = PurePath(path)
     # A program that asks the system for its working directory gets the resolved spelling.
     resolved_root = os.path.join(os.path.realpath(os.path.dirname(root)), os.path.basename(root))

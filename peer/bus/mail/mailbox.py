@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from peer.bus.mail.hooks import get_routing
 from peer.bus.mail.message import Message
-from peer.home.effective_documents import load_effective_roster
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.paths import get_home_root, is_git_url
@@ -218,6 +217,7 @@ class Mailbox:
     def _is_from_audience(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         if stored.is_addressed_to(reply.author):
             return True
+        from peer.home.effective_documents import load_effective_roster
         from peer.trust.policy import Classifier
 
         roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)
@@ -349,6 +349,7 @@ class Mailbox:
             if stored is not None:
                 members: list[Row] = canonical.decode(stored.data)["signed"]["members"]
                 return members
+        from peer.home.effective_documents import load_effective_roster
         from soma_protocol import wire
 
         roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)

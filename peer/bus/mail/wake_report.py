@@ -23,15 +23,9 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.policy import Action, build_classifier, is_allowed, is_for_steward_only, show
 from soma_protocol import canonical, limits
-from soma_protocol.encrypted_fields import (
-    build_heartbeat_context,
-    decrypt_fields,
-    read_field_key_id,
-)
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.page import ALL
-from soma_protocol.peer_documents import HEARTBEAT
 from soma_protocol.records import record
 from soma_protocol.remote_text import RemoteText
 from soma_protocol.signing import parse_envelope
@@ -198,6 +192,13 @@ def _explain_absence(peer: LocalPeer, fields: Row) -> str | None:
 
 def _read_heartbeat(peer: LocalPeer, name: str) -> dict[str, Any]:
     """Return the signed fields of a member's heartbeat. Checking their types would be slow."""
+    from soma_protocol.encrypted_fields import (
+        build_heartbeat_context,
+        decrypt_fields,
+        read_field_key_id,
+    )
+    from soma_protocol.peer_documents import HEARTBEAT
+
     path = layout.heartbeat_path(name)
     with get_batching(peer.share).snapshot(allow_cached=True):
         data = peer.call_with_timeout(lambda: peer.share.read(path, limits.document_bytes_max))

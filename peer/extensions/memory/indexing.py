@@ -12,11 +12,9 @@ from contextlib import closing, suppress
 
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.state_keys import VECTOR_DELETION_FAILED_AT
-from peer.extensions.memory.storage.vectors import VectorStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.paths import get_home_root, read_private, write_private
-from peer.knowledge.storage.index import KnowledgeIndex
 from soma_protocol.errors import HomeError
 
 MARKER_FILE = "embedding-model"
@@ -44,6 +42,7 @@ def prepare_for_hooks(peer: LocalPeer) -> None:
         return
     from peer.extensions.memory.triggers.lookup import index_triggers
     from peer.knowledge.reputation.scores import ReputationScorer
+    from peer.knowledge.storage.index import KnowledgeIndex
 
     with suppress(HomeError):  # The next search does the work instead, or reports the error.
         home[KnowledgeIndex].update(peer.progress)
@@ -61,7 +60,11 @@ def embed_new_items(peer: LocalPeer, problems: list[str]) -> None:
         return
     marker = get_marker_path(peer.folder)
     is_enabled = os.path.isfile(marker)
-    if (is_enabled or peer.settings[MEMORY].postgres) and peer.home[VectorStore].list_deletions():
+    if not (is_enabled or peer.settings[MEMORY].postgres):
+        return
+    from peer.extensions.memory.storage.vectors import VectorStore
+
+    if peer.home[VectorStore].list_deletions():
         _delete_with_backoff(peer, problems)
     if not is_enabled or not peer.home[VectorStore].count_unembedded():
         return

@@ -9,11 +9,6 @@ from typing import TYPE_CHECKING
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
-from peer.extensions.tasks.turns.task_records import (
-    compute_task_cost,
-    describe_task,
-    list_ended_tasks,
-)
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, TypedRow
 from peer.home.untrusted import quote_untrusted
@@ -46,6 +41,10 @@ class TaskTurnHooks(TurnHooks):
 
     def list_happened_causes(self, peer: LocalPeer) -> list[Cause]:
         """Return the causes whose tasks have ended."""
+        if not any(cause.kind == "task" for cause in peer.home[TurnStore].list_causes("awaited")):
+            return []
+        from peer.extensions.tasks.turns.task_records import list_ended_tasks
+
         return list_ended_tasks(peer)
 
     def list_sections(self) -> Iterator[BriefingSection]:
@@ -67,10 +66,16 @@ class TaskTurnHooks(TurnHooks):
 
     def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:
         """Return the cost of the agent's tasks, which run on its host."""
+        if not peer.home[TurnStore].has_history("task"):
+            return 0
+        from peer.extensions.tasks.turns.task_records import compute_task_cost
+
         return compute_task_cost(peer, since_ms)
 
     def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
         """Return the state, times and cost of a task, for the trace of its request."""
+        from peer.extensions.tasks.turns.task_records import describe_task
+
         return describe_task(host, subject)
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import os
 from contextlib import closing
+from itertools import product
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from peer.home import file_search
+from peer.home.keys import list_key_material
 from peer.home.secrets import SecretDetector
+from soma_protocol.canonical import encode_base64
 from tests.support.network import send_note
 from tests.support.peer_cli import make_network
 from tests.support.repositories import run_git
@@ -78,6 +83,66 @@ def test_ordinary_settings_are_not_flagged(shop: Path) -> None:
     (shop / ".env").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     (shop / ".env.example").write_text(f"DB_PASSWORD={PASSWORD}\n")
     assert SecretDetector(None, [str(shop)]).find(" ".join([*settings.values(), PASSWORD])) is None
+
+
+@pytest.mark.posix
+@pytest.mark.usefixtures("without_git")
+@pytest.mark.parametrize("change", ["created", "nested", "moved", "edited", "damaged"])
+def test_repeated_search_lists_only_changed_directories_and_misses_nothing(
+    shop: Path, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    """SECRET-1."""
+    monkeypatch.setattr(file_search, "_MIN_AGE_MS", -60_000)
+    monkeypatch.setattr(file_search, "list_devices_with_change_times", lambda: {shop.stat().st_dev})
+    for number in range(40):
+        (shop / f"apps/{number}").mkdir(parents=True)
+    app = shop / "apps/7"
+    (app / ".env.local").touch()
+    peer = make_network(shop)
+    command = ("send", "scout", f"Use {PASSWORD}.", "--as", "core")
+    peer(*command)
+
+    before = app.stat()
+    line = f"DB_PASSWORD={PASSWORD}\n"
+    if change in ("nested", "moved"):
+        (shop.parent / "other").mkdir()
+        (shop.parent / "other/.env").write_text(line)
+        (shop.parent / "other").rename(app / "api" if change == "nested" else shop / "apps/8")
+    else:
+        (app / (".env" if change == "created" else ".env.local")).write_text(line)
+    if change == "damaged":
+        [cache] = shop.rglob("listings-*.cache")
+        cache.write_bytes(cache.read_bytes().replace(b".env.local", b".env.other"))
+    elif change == "created":
+        os.utime(app, ns=(before.st_atime_ns, before.st_mtime_ns))  # An unpacked archive does this.
+    with patch("os.scandir", wraps=os.scandir) as scandir:
+        peer(*command, code=2)
+    listed = {str(call.args[0]) for call in scandir.call_args_list}
+    assert (f"{shop}/apps/9/" in listed) == (change == "damaged")
+
+
+@pytest.mark.parametrize(("device", "age_s"), [(1, -60), (2, 60)], ids=["recent", "unknown disk"])
+def test_search_does_not_rely_on_a_change_time_that_may_stay_the_same(
+    shop: Path, monkeypatch: pytest.MonkeyPatch, device: int, age_s: int
+) -> None:
+    stamp = [device, 1, shop.stat().st_mtime_ns - age_s * 10**9]
+    monkeypatch.setattr(file_search, "_read_stamp", lambda _: stamp)
+    monkeypatch.setattr(file_search, "_MIN_NEW_LISTINGS", 1)
+    monkeypatch.setattr(file_search, "list_devices_with_change_times", lambda: {1})
+    cache = file_search.ListingCache(str(shop.parent), str(shop), "")
+    assert not file_search.search_files(str(shop), list, [".git"], 9, cache)
+    (shop / ".env").touch()
+    assert file_search.search_files(str(shop), list, [".git"], 9, cache) == [str(shop / ".env")]
+
+
+def test_shortest_part_of_a_key_is_found_at_every_alignment(tmp_path: Path) -> None:
+    """SECRET-2."""
+    with closing(Team(tmp_path)) as team:
+        owner = team[OWNER]
+        part = encode_base64(list_key_material(str(owner.folder))[0][3:12])
+        detector = SecretDetector(owner)
+        for before, after in product(range(8, 24), range(4)):
+            assert detector.mask_own(f"é {'x' * before}{part}{'x' * after}") == "é [secret]"
 
 
 @pytest.mark.posix

@@ -99,9 +99,7 @@ def list_hidden_directories(host: LocalPeer, tasks: Iterable[Task]) -> tuple[str
 
 def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:
     """Return what an agent's tasks and their subtasks have cost since a time, in micro-USD."""
-    host_folder = (
-        find_host_folder(agent.folder) if agent.home[TurnStore].has_history("task") else None
-    )
+    host_folder = find_host_folder(agent.folder)
     if host_folder is None:
         return 0
     with closing(open_home_in(host_folder)) as host_home:
