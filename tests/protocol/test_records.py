@@ -6,11 +6,11 @@ import copy
 import pickle
 from collections.abc import Callable
 from dataclasses import FrozenInstanceError, asdict, dataclass, field, fields, replace
-from typing import Any, ClassVar
+from typing import Any, ClassVar, get_type_hints
 
 import pytest
 
-from soma_protocol.records import field_names, record
+from soma_protocol.records import NamedTuple, field_names, record
 
 
 @record
@@ -209,3 +209,22 @@ def test_optimized_record_constructor_works_after_dataclass_introspection() -> N
 
     assert replace(Fruit("plum", b"1"), name="pear") == Fruit("pear", b"1")
     assert len({Fruit("fig", b"%d" % number) for number in range(200)}) == 200
+
+
+class Branch(NamedTuple):
+    """A tuple with a default and a property."""
+
+    leaf: Leaf
+    length: int = 2
+
+    @property
+    def is_long(self) -> bool:
+        return self.length > 2
+
+
+def test_named_tuple_keeps_its_defaults_members_and_annotations() -> None:
+    branch = Branch(Leaf("red"))
+    assert copy.deepcopy(branch) == (Leaf("red"), 2)
+    assert branch._replace(length=3).is_long
+    assert get_type_hints(Branch) == {"leaf": Leaf, "length": int}
+    assert Branch.__module__ == __name__
