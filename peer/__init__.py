@@ -63,6 +63,7 @@ if TYPE_CHECKING:
     from peer.simulation.scenario import OwnerMessage as OwnerMessage
     from peer.simulation.scenario import Scenario as Scenario
     from peer.simulation.scenario import StandIn as StandIn
+    from peer.simulation.scenario import Team as Team
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -124,6 +125,7 @@ _MODULES = {
         "OwnerMessage",
         "Scenario",
         "StandIn",
+        "Team",
     ),
     "peer.home.tick_report": ("TickReport",),
     "soma_protocol.errors": (

@@ -27,14 +27,23 @@ _MIN_FILE_BYTES = 4_096  # A smaller file counts as this much, which also limits
 _SKIPPED_NAMES = (".?*", "__pycache__", "node_modules", "venv", f"*{REPORT_INFIX}*")
 
 
-def install_function(function: str | TurnFunction, directory: Path) -> TurnFunction:
+def install_function(
+    function: str | TurnFunction, directory: Path, source: str = ""
+) -> TurnFunction:
     """Create an agent's directory, and return a function that takes a turn in it.
+
+    Args:
+        function: A function, or `FILE:FUNCTION`.
+        directory: The new directory.
+        source: The directory to copy. The default is the one that holds the file, if any.
 
     Raises:
         UsageError: The directory of a `FILE:FUNCTION` is too large or unreadable.
     """
     directory.mkdir(parents=True)
-    if isinstance(function, str):
+    if source:
+        _copy_directory(Path(source), directory)
+    elif isinstance(function, str):
         _copy_directory(Path(function.rpartition(":")[0]).absolute().parent, directory)
 
     def take_turn(turn: Turn[Any]) -> str | None:
@@ -43,12 +52,19 @@ def install_function(function: str | TurnFunction, directory: Path) -> TurnFunct
             if not isinstance(function, str):
                 return function(turn)
             with _forget_modules(directory):
-                return load_function(os.path.basename(function), str(directory))(turn)
+                return load_function(_locate_copy(function, source), str(directory))(turn)
 
     return take_turn
 
 
-def check_function(function: str | TurnFunction, directory: Path) -> None:
+def _locate_copy(reference: str, source: str) -> str:
+    """Return a file's path relative to the copied directory, or its own if it lies outside."""
+    if source:
+        return os.path.normpath(reference).removeprefix(source + os.sep)
+    return os.path.basename(reference)
+
+
+def check_function(function: str | TurnFunction, directory: Path, source: str = "") -> None:
     """Load a `FILE:FUNCTION` on trial in a new directory, and raise `UsageError` if that fails."""
     if callable(function):
         return
@@ -57,17 +73,17 @@ def check_function(function: str | TurnFunction, directory: Path) -> None:
         raise UsageError("it names no function", "write FILE:FUNCTION, such as agent.py:turn")
     if not os.path.isfile(path):
         raise UsageError(f"{path} does not exist", "correct the path")
-    install_function(function, directory)
+    install_function(function, directory, source)
     outcome: object
     with chdir(directory), _forget_modules(directory):
         try:
-            outcome = call_safely(load_function, os.path.basename(function), str(directory))
+            outcome = call_safely(load_function, _locate_copy(function, source), str(directory))
         except SystemExit as error:
             outcome = error
     if callable(outcome):
         return
     if isinstance(outcome, BaseException):
-        copy = str(directory / os.path.basename(path))
+        copy = str(directory / _locate_copy(path, source))
         frames = traceback.extract_tb(outcome.__traceback__)
         lines = [f":{frame.lineno}" for frame in frames if frame.filename == copy]
         if lines or not isinstance(outcome, UsageError):

@@ -85,13 +85,13 @@ def summarize(result: SimulationResult) -> dict[str, str]:
         complete = sum(len(entry.reached_s) == len(result.clusters) for entry in result.insights)
         insights += f", of which {complete} reached every cluster"
     unanswered = len(result.unanswered_questions)
-    omitted = format_count(len(result.omissions), "condition or folder", "conditions or folders")
+    omitted = format_count(len(result.omissions), "part")
     return {
         "turns": turns if result.turns else "none; a turn needs a message, a goal or a routine",
         "messages": f"{len(result.messages)} sent",
         "questions": f"{len(result.questions)} asked, of which {unanswered} got no answer",
         "insights": insights,
-    } | ({"left out": f"{omitted} of routines"} if result.omissions else {})
+    } | ({"left out": f"{omitted} of the agents"} if result.omissions else {})
 
 
 def describe_levels(result: SimulationResult) -> dict[str, str]:

@@ -19,12 +19,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
 
-from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.lifecycle import may_begin_turn
@@ -38,8 +37,8 @@ from peer.knowledge.questions.history import is_assigned_here
 from peer.knowledge.storage.gossip import GossipStore
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
+from peer.simulation.definitions import DefinitionReader, SimulatedDefinition
 from peer.simulation.functions import (
-    check_function,
     format_traceback,
     hide_folder,
     install_function,
@@ -63,7 +62,7 @@ from peer.simulation.scenario import (
     parse_time_ms,
 )
 from peer.simulation.scenario_file import open_scenario
-from peer.simulation.stand_ins import SimulatedServices, load_service
+from peer.simulation.stand_ins import SimulatedServices
 from soma_protocol import canonical, limits, records
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
@@ -92,9 +91,6 @@ def run_scenario(
     """Run a scenario as `peer.simulate` describes. `make_peer` returns each `Turn.peer`."""
     with _isolate_process(seed) as folder, open_scenario(scenario) as opened:
         layout = build_layout(opened)
-        for index, group in enumerate(opened.agents):
-            with locate_errors("agents", index, "function"):
-                check_function(group.function, Path(folder, "trials", str(index)))
         agent_count = sum(len(group.list_names()) for _, group in layout.groups)
         with (
             speed_up_peers(min(agent_count, limits.members_max)),  # Clusters tick one by one.
@@ -160,6 +156,7 @@ class _Simulation:
         self._recorder = Recorder()
         self._meter = LoadMeter({name: layout.compute_level(name) for name in layout.clusters})
         self._askers: set[str] = set()  # The addresses of the peers that have asked everyone.
+        self._omissions = [*layout.omissions]
         self._turns: list[SimulatedTurn] = []
         self._services: dict[str, SimulatedServices] = {}  # By the address of their agent.
 
@@ -186,14 +183,13 @@ class _Simulation:
             linked = [name for node in nodes for name in node.peer.linked]
             cluster.admit(nodes, {name: self._clusters[name].root for name in linked})
             self._start(nodes)
-        load_once = cache(load_service)  # Agents that name the same function share its state.
-        for index, group in self._layout.groups:
-            functions = {}
-            for name, stand_in in group.connections.items():
-                with locate_errors("agents", index, "connections", name, "function"):
-                    functions[name] = load_once(stand_in.function)
-            services = SimulatedServices(group.connections, functions)
-            self._schedule(parse_time_ms(group.joins), partial(self._join, group, services))
+        host = next(iter(self._clusters.values())).nodes[OWNER]
+        self._homes.load(host)
+        reader = DefinitionReader(scenario, host.peer, Path(self._folder, "trials"))
+        for location, group in self._layout.groups:
+            definition = reader.read(location, group)
+            self._schedule(parse_time_ms(group.joins), partial(self._join, group, definition))
+        self._omissions += reader.omissions
         for fault in scenario.faults:
             self._schedule(parse_time_ms(fault.at), partial(self._apply_fault, fault, 1))
             if fault.until:
@@ -234,7 +230,7 @@ class _Simulation:
             messages=[*self._recorder.messages.values()],
             insights=[*self._recorder.insights.values()],
             reputations=self._recorder.list_reputations(),
-            omissions=[text for group in self._scenario.agents for text in group.list_omissions()],
+            omissions=self._omissions,
             levels=self._meter.list_levels(),
         )
 
@@ -258,33 +254,21 @@ class _Simulation:
                 run_tick(node.peer, tick_linked=None)
             self._wake(node, 0 if node.peer.linked else None)
 
-    def _join(self, group: AgentGroup, services: SimulatedServices) -> None:
+    def _join(self, group: AgentGroup, definition: SimulatedDefinition) -> None:
         cluster = self._clusters[group.cluster]
         cluster.share.gone = False  # Faults affect the agents, and not the scenario's script.
         nodes = []
         for name in group.list_names():
             directory = Path(self._folder, f"{name}@{group.cluster}")
-            function = install_function(group.function, directory)
+            function = install_function(definition.function, directory, definition.config.directory)
             if group.checklist:
                 (directory / CHECKLIST_FILE).write_text(group.checklist, encoding="utf-8")
-            config = AgentConfig(
-                directory=str(directory),
-                role=group.role,
-                function="simulated",
-                every=group.every,
-                routines=group.list_timed_routines(),
-                connections=services.list_connections(),
-                max_turns=group.max_turns,
-                exports_insights=group.export,
-                linked_insights=group.read_linked,
-                answer_linked=group.answer_linked,
-                answer_files=tuple(group.answer_files),
-            )
+            config = records.replace(definition.config, directory=str(directory))
             config = records.replace(config, confirmed_runner=config.runner)
             nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config))
             nodes[-1].function = function
-            if group.connections:
-                self._services[nodes[-1].peer.address] = services
+            if config.connections:
+                self._services[nodes[-1].peer.address] = definition.services
             self._homes.load(nodes[-1])
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])

@@ -18,10 +18,9 @@ from operator import mul
 from typing import Literal
 
 from peer.agents.connections.transport import Call
-from peer.agents.definition.config import Routine
+from peer.agents.teams import read_team
 from peer.agents.turn import TurnFunction
-from peer.agents.turns.store import HEARTBEAT
-from peer.home.schedule import parse_optional_schedule, parse_schedule
+from peer.home.schedule import parse_optional_schedule
 from peer.home.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
@@ -34,7 +33,6 @@ BRIDGE_PREFIX = "bridge-"
 MAX_HIERARCHY_CLUSTERS = 10_000
 _LEAVES_PREFIX = "*."
 _MAX_LISTED_CLUSTERS = 8
-_ROUTINE_KEYS = ("text", "every", "when", "watch")
 
 Location = tuple[str | int, ...]
 
@@ -104,28 +102,29 @@ class AgentGroup:
     answer_linked: int = 0
     answer_files: Sequence[str] = ()
 
-    def list_timed_routines(self) -> tuple[Routine, ...]:
-        """Return the routines that run on a schedule alone."""
-        return tuple(
-            Routine(name=name, text=table["text"], every=parse_schedule(table["every"]))
-            for name, table in self.routines.items()
-            if "every" in table and "when" not in table
-        )
-
-    def list_omissions(self) -> list[str]:
-        """Return a sentence for each `when` and `watch`, which are not simulated."""
-        return [
-            f"`{key}` of {self.name}'s routine {name} is not simulated, and starts no turn"
-            for name, table in self.routines.items()
-            for key in ("when", "watch")
-            if key in table
-        ]
-
     def list_names(self) -> list[str]:
         """Return the short names of the group's agents."""
         if self.count is None:
             return [self.name]
         return [f"{self.name}-{number}" for number in range(1, self.count + 1)]
+
+
+@dataclass(frozen=True)
+class Team:
+    """The agents of a directory, as `peer agent add --team` would add them.
+
+    Attributes:
+        directory: The team's directory. Each agent works in a copy of its subdirectory.
+        cluster: As in `AgentGroup`.
+        functions: By an agent's name, a function that takes its turns, or a `FILE:FUNCTION` that is
+            loaded once. Without one, a model or a command only returns a placeholder.
+        connections: The stand-in for each of their connections by name, without `allow` and `mcp`.
+    """
+
+    directory: str
+    cluster: str = DEFAULT_CLUSTER
+    functions: Mapping[str, str | TurnFunction] = field(default_factory=dict)
+    connections: Mapping[str, StandIn] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -206,7 +205,8 @@ class Scenario:
     """The agents, clusters and events of a simulation.
 
     Attributes:
-        agents: The agents.
+        agents: The agents that the scenario defines itself.
+        teams: The directories of further agents.
         duration: The simulated time.
         clusters: The clusters. The default is one named `main`, without goals.
         links: The pairs of clusters that exchange insights.
@@ -216,7 +216,8 @@ class Scenario:
             sooner, and takes longer to simulate.
     """
 
-    agents: Sequence[AgentGroup]
+    agents: Sequence[AgentGroup] = ()
+    teams: Sequence[Team] = ()
     duration: str = "1d"
     clusters: Sequence[Cluster] = (Cluster(DEFAULT_CLUSTER),)
     links: Sequence[tuple[str, str]] = ()
@@ -231,13 +232,16 @@ class Layout:
     Attributes:
         clusters: By name, the index of the scenario's entry that defines each cluster.
         links: All links, by the set of their clusters.
-        groups: The index of each of the scenario's groups with its copy for each of its clusters.
+        groups: A copy of each group for each of its clusters, after the table and the index of its
+            entry in the scenario. A team's agent is a group that has only a name.
+        omissions: The sentences about subdirectories of teams that are not agents.
     """
 
     def __init__(self) -> None:
         self.clusters: dict[str, int] = {}
         self.links: dict[frozenset[str], tuple[str, str]] = {}
-        self.groups: list[tuple[int, AgentGroup]] = []
+        self.groups: list[tuple[tuple[str, int], AgentGroup]] = []
+        self.omissions: list[str] = []
         self._regions: set[str] = set()
         self._member_counts: Counter[str] = Counter()
         self._addresses: set[str] = set()
@@ -261,10 +265,10 @@ class Layout:
         _require(is_new, "these clusters are already linked", "remove one of the links")
         self.links[frozenset(link)] = link
 
-    def add_group(self, group: AgentGroup, index: int, cluster: str) -> None:
-        """Put the group `index` in a cluster. Raise `RuleError` or `UsageError` for a bad name."""
+    def add_group(self, group: AgentGroup, entry: tuple[str, int], cluster: str) -> None:
+        """Put an entry's group in a cluster. Raise `RuleError` or `UsageError` for a bad name."""
         placed = replace(group, cluster=cluster)
-        self.groups.append((index, placed))
+        self.groups.append((entry, placed))
         for name in group.list_names():
             _check_agent_name(name)
             address = f"{name}@{cluster}"
@@ -309,7 +313,9 @@ class Layout:
         name, _, place = target.partition("@")
         keys = [f"{name}@{cluster}" for cluster in self.find_clusters(place)] if place else [name]
         matches = [match for key in keys for match in self._agents.get(key, ())]
-        _require(bool(matches), f"no agent is named {target!r}", "use a name from `agents`")
+        _require(
+            bool(matches), f"no agent is named {target!r}", "use a name from `agents` or a team"
+        )
         if not place and len(self._placements[name]) > 1:
             raise UsageError(f"several clusters have {name!r}", f"write {name}@CLUSTER")
         return matches
@@ -376,7 +382,7 @@ def build_layout(scenario: Scenario) -> Layout:
             _check_interval(getattr(scenario, key))
     _add_clusters(scenario, layout)
     with locate_errors("agents"):
-        _require(bool(scenario.agents), "there is no agent", "add one")
+        _require(bool(scenario.agents or scenario.teams), "there is no agent", "add one")
     for index, group in enumerate(scenario.agents):
         with locate_errors("agents", index, "cluster"):
             clusters = layout.find_clusters(group.cluster)
@@ -385,7 +391,9 @@ def build_layout(scenario: Scenario) -> Layout:
             with locate_errors("agents", index, "count"):
                 layout.reserve_members(cluster, group.count or 1)
             with locate_errors("agents", index, "name"):
-                layout.add_group(group, index, cluster)
+                layout.add_group(group, ("agents", index), cluster)
+    for index, team in enumerate(scenario.teams):
+        _add_team(layout, index, team)
     for index, message in enumerate(scenario.messages):
         _validate_message(scenario, layout, index, message)
     for index, fault in enumerate(scenario.faults):
@@ -459,20 +467,27 @@ def _validate_group(scenario: Scenario, index: int, group: AgentGroup) -> None:
     with locate_errors("agents", index, "every"):
         if group.every is not None:
             parse_optional_schedule(group.every)
-    for name, table in group.routines.items():
-        _validate_routine(("agents", index, "routines", name), name, table)
     with locate_errors("agents", index, "joins"):
         _check_time(scenario, group.joins)
 
 
-def _validate_routine(location: Location, name: str, table: Mapping[str, str]) -> None:
-    for key, value in table.items():
-        with locate_errors(*location, key):
-            _require(key in _ROUTINE_KEYS, "unknown key", f"use {' or '.join(_ROUTINE_KEYS)}")
-            (parse_schedule if key == "every" else validate_text)(value)
-    with locate_errors(*location):
-        _require(name != HEARTBEAT, "this routine is built in", "set the agent's `every` instead")
-        _require("text" in table, "it has no text", "add one")
+def _add_team(layout: Layout, index: int, team: Team) -> None:
+    with locate_errors("teams", index, "cluster"):
+        clusters = layout.find_clusters(team.cluster)
+    with locate_errors("teams", index, "directory"):
+        members, omissions = read_team(team.directory)
+        layout.omissions += omissions
+        for cluster in clusters:
+            layout.reserve_members(cluster, len(members))
+            for name in members:
+                layout.add_group(AgentGroup(name, ""), ("teams", index), cluster)
+    for name in team.functions:
+        with locate_errors("teams", index, "functions", name):
+            _require(name in members, "the team has no such agent", f"use {' or '.join(members)}")
+    for name, stand_in in team.connections.items():
+        with locate_errors("teams", index, "connections", name):
+            is_plain = not (stand_in.allow or stand_in.mcp)
+            _require(is_plain, "`allow` and `mcp` come from agent.toml", "remove them here")
 
 
 def _check_agent_name(name: str) -> None:

@@ -22,10 +22,17 @@ from peer.simulation.scenario import (
     Scenario,
     ScenarioError,
     StandIn,
+    Team,
 )
 from soma_protocol.errors import UsageError
 
-_TABLES = {"agents": AgentGroup, "clusters": Cluster, "messages": OwnerMessage, "faults": Fault}
+_TABLES = {
+    "agents": AgentGroup,
+    "teams": Team,
+    "clusters": Cluster,
+    "messages": OwnerMessage,
+    "faults": Fault,
+}
 
 
 @contextmanager
@@ -81,21 +88,33 @@ def _parse_scenario(text: str, path: str) -> Scenario:
         location = first["loc"]
         if "function" in location:  # The names of its possible types follow.
             location = location[: location.index("function") + 1]
+        elif "functions" in location:
+            location = location[: location.index("functions") + 2]
         reason = "it is missing; add it" if first["type"] == "missing" else first["msg"]
         raise ScenarioError(location, reason.replace("Input", "it", 1)) from error
     folder = os.path.dirname(os.path.abspath(path))
+
+    def locate(reference: object) -> str:
+        return os.path.join(folder, os.path.expanduser(str(reference)))
+
+    def locate_stand_ins(entry: AgentGroup | Team) -> dict[str, StandIn]:
+        stand_ins = entry.connections.items()
+        return {name: replace(each, function=locate(each.function)) for name, each in stand_ins}
+
     groups = [
-        replace(
-            group,
-            function=os.path.join(folder, str(group.function)),
-            connections={
-                name: replace(stand_in, function=os.path.join(folder, str(stand_in.function)))
-                for name, stand_in in group.connections.items()
-            },
-        )
+        replace(group, function=locate(group.function), connections=locate_stand_ins(group))
         for group in scenario.agents
     ]
-    return replace(scenario, agents=groups)
+    teams = [
+        replace(
+            team,
+            directory=locate(team.directory),
+            functions={name: locate(function) for name, function in team.functions.items()},
+            connections=locate_stand_ins(team),
+        )
+        for team in scenario.teams
+    ]
+    return replace(scenario, agents=groups, teams=teams)
 
 
 def _check_keys(table: object, table_type: Any, location: Location) -> None:

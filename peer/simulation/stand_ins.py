@@ -9,6 +9,7 @@ import json
 import os
 import sys
 from collections.abc import Callable, Mapping
+from typing import Any
 
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.calls import send_approved_calls
@@ -53,7 +54,7 @@ class FunctionTransport:
         """Do nothing."""
 
 
-def load_service(function: str | ServiceFunction) -> ServiceFunction:
+def load_stand_in(function: str | Callable[..., Any]) -> Callable[..., Any]:
     """Return a stand-in's function, or raise `UsageError` if its file cannot be loaded."""
     if callable(function):
         return function

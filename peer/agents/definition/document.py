@@ -100,6 +100,26 @@ def build_definition(request: AgentRequest, applied: bytes | None) -> Definition
     )
 
 
+def parse_definition(request: AgentRequest) -> AgentConfig:
+    """Return the configuration in an agent's file, even if its engine or its folders are missing.
+
+    Raises:
+        UsageError: The file is invalid.
+    """
+    return _Document(request, read_definition(request.directory)).parse_config()
+
+
+def parse_routine(request: AgentRequest, name: str, table: Mapping[str, Any]) -> Routine:
+    """Return the routine that a table `[routines.NAME]` defines, or raise `UsageError`."""
+    document = _Document(request._replace(options={"routines": {name: dict(table)}}), b"")
+    document.apply_options()
+    try:
+        return document.parse_config().routines[0]
+    except UsageError as error:  # The caller knows the table's place.
+        problem = error.problem.removeprefix(f"routines.{name}").lstrip(".: ")
+        raise UsageError(problem, error.remedy) from error
+
+
 def uses_model(directory: str) -> bool:
     """Return whether a directory's file leaves its turns to an engine, or raise `UsageError`."""
     path = os.path.join(directory, DEFINITION_FILE)

@@ -59,7 +59,8 @@ def shorten_path(path: str, directory: str = "") -> str:
 
 def load_other_agents(host: LocalPeer, name: str) -> dict[str, AgentConfig]:
     """Return the configuration of each agent in the home, except the host's agent `name`."""
-    assert host.folder is not None
+    if host.folder is None:  # A simulated peer has no home.
+        return {}
     agents = {}
     for folder, identity in list_identities(get_home_root(host.folder), "peers"):
         host_folder = find_host_folder(folder)
@@ -195,7 +196,8 @@ def _list_secret_paths(host: LocalPeer, name: str) -> dict[str, str]:
 
 
 def _list_reserved_paths(host: LocalPeer, others: Mapping[str, AgentConfig]) -> dict[str, str]:
-    assert host.folder is not None
+    if host.folder is None:
+        return {}
     home = get_home_root(host.folder)
     reserved = {home: "which holds your keys"}
     for _, identity in list_identities(home, "peers"):

@@ -35,8 +35,8 @@ MAX_LISTED_ERRORS = 3
 def command(invocation: Invocation, scenario: str, seed: int) -> None:
     """Run your Python agents on a simulated clock, and write a report.
 
-    SCENARIO is a TOML file that names the agents' functions, and optionally clusters, links,
-    messages and faults. This one runs five agents and asks each of them a question:
+    SCENARIO is a TOML file that names teams or the agents' functions, and optionally clusters,
+    links, messages and faults. This one runs five agents and asks each of them a question:
 
     \b
       duration = "2d"

@@ -1,0 +1,148 @@
+"""Give the agents of a scenario their configurations, through the reader of `agent.toml`.
+
+A team's agent keeps its rights, and counts as sandboxed if it would be, so the real rules decide
+whose messages reach it. No model or command ever runs: a function takes its place.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from peer.agents.definition.config import AgentConfig
+from peer.agents.definition.document import parse_definition, parse_routine
+from peer.agents.definition.hooks import AgentRequest
+from peer.agents.turn import Turn, TurnFunction
+from peer.home.local_peer import LocalPeer
+from peer.simulation.functions import check_function
+from peer.simulation.scenario import AgentGroup, Location, Scenario, StandIn, Team, locate_errors
+from peer.simulation.stand_ins import SimulatedServices, load_stand_in
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+
+_RUNNER = "simulated"
+
+
+class SimulatedDefinition(NamedTuple):
+    """The definition of a group's agents.
+
+    Attributes:
+        config: Their configuration. Its directory is the one to copy, or "".
+        function: The function that takes their turns, as in `install_function`.
+        services: The stand-ins of their connections.
+    """
+
+    config: AgentConfig
+    function: str | TurnFunction
+    services: SimulatedServices
+
+
+class DefinitionReader:
+    """Defines the agents of one run.
+
+    Attributes:
+        omissions: A sentence for each part of the definitions so far that is not simulated.
+    """
+
+    def __init__(self, scenario: Scenario, host: LocalPeer, folder: Path) -> None:
+        """Prepare to check definitions for a simulated host, with trial copies in a new folder."""
+        self.omissions: list[str] = []
+        self._scenario = scenario
+        self._host = host
+        self._folder = folder
+        # Agents that name the same stand-in share its state.
+        self._load_once: Callable[[Any], Callable[..., Any]] = cache(load_stand_in)
+        self._definitions: dict[tuple[str, int, str], SimulatedDefinition] = {}
+
+    def read(self, entry: tuple[str, int], group: AgentGroup) -> SimulatedDefinition:
+        """Return the definition for one of `Layout.groups`, or raise `ScenarioError`."""
+        key = (*entry, group.name)
+        if key not in self._definitions:
+            trial = self._folder / str(len(self._definitions))
+            if entry[0] == "teams":
+                team = self._scenario.teams[entry[1]]
+                definition = self._read_member(entry, team, group.name, trial)
+            else:
+                definition = self._read_group(entry, group, trial)
+            config = self._remove_events(group.name, definition.config)
+            self._definitions[key] = definition._replace(config=config)
+        return self._definitions[key]
+
+    def _read_group(self, entry: Location, group: AgentGroup, trial: Path) -> SimulatedDefinition:
+        with locate_errors(*entry, "function"):
+            check_function(group.function, trial)
+        request = AgentRequest(self._host, group.name, str(trial), None, {})
+        routines = []
+        for name, table in group.routines.items():
+            with locate_errors(*entry, "routines", name):
+                routines.append(parse_routine(request, name, table))
+        services = self._load_services(entry, group.connections)
+        config = AgentConfig(
+            directory="",
+            role=group.role,
+            function=_RUNNER,
+            every=group.every,
+            routines=tuple(routines),
+            connections=services.list_connections(),
+            max_turns=group.max_turns,
+            exports_insights=group.export,
+            linked_insights=group.read_linked,
+            answer_linked=group.answer_linked,
+            answer_files=tuple(group.answer_files),
+        )
+        return SimulatedDefinition(config, group.function, services)
+
+    def _read_member(
+        self, entry: Location, team: Team, name: str, trial: Path
+    ) -> SimulatedDefinition:
+        directory = os.path.realpath(os.path.join(team.directory, name))
+        with locate_errors(*entry, "directory"):
+            config = parse_definition(AgentRequest(self._host, name, directory, None, {}))
+        runner = "command" if config.command else "function"
+        if not (config.command or config.function):
+            runner, config = "model", replace(config, engines=(_RUNNER,))
+        function: str | TurnFunction = os.path.join(directory, config.function)
+        if name in team.functions:
+            with locate_errors(*entry, "functions", name):
+                function = self._load_once(team.functions[name])
+            self.omissions.append(f"{name}'s {runner} does not run; a stand-in takes its turns")
+        elif not config.function:
+            function = _answer_with_placeholder
+            self.omissions.append(
+                f"{name}'s {runner} does not run, so its turns only return a placeholder; "
+                f"name a stand-in as `functions.{name}`"
+            )
+        with locate_errors(*entry, "directory"):
+            check_function(function, trial, directory)
+        for connection in config.connections:
+            with locate_errors(*entry, "connections", connection.name):
+                if connection.name not in team.connections:
+                    raise UsageError(f"{name} has this connection", "give it a `function`")
+        return SimulatedDefinition(config, function, self._load_services(entry, team.connections))
+
+    def _load_services(
+        self, entry: Location, stand_ins: Mapping[str, StandIn]
+    ) -> SimulatedServices:
+        functions = {}
+        for name, stand_in in stand_ins.items():
+            with locate_errors(*entry, "connections", name, "function"):
+                functions[name] = self._load_once(stand_in.function)
+        return SimulatedServices(stand_ins, functions)
+
+    def _remove_events(self, name: str, config: AgentConfig) -> AgentConfig:
+        """Return a configuration with only the routines that run on a schedule alone."""
+        self.omissions += (
+            f"`{key}` of {name}'s routine {routine.name} is not simulated, and starts no turn"
+            for routine in config.routines
+            for key in ("when", "watch")
+            if getattr(routine, key)
+        )
+        timed = (each for each in config.routines if each.every and not each.when)
+        return replace(config, routines=tuple(replace(each, watch="") for each in timed))
+
+
+def _answer_with_placeholder(turn: Turn[Any]) -> str:
+    return f"[{turn.agent} is not simulated]"

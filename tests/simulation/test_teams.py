@@ -1,0 +1,77 @@
+"""A scenario names the directory of a team."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer import OwnerMessage, Scenario, StandIn, Team, UsageError, simulate
+from tests.support.teams import TEAMS, copy_team
+
+pytestmark = pytest.mark.costly
+
+
+def test_shipped_shop_reports_and_waits_for_the_approval_of_a_refund(tmp_path: Path) -> None:
+    shop = copy_team("shop", tmp_path)
+    files = set(shop.rglob("*"))
+    result = simulate(shop / "scenario.toml")
+    assert not result.failed_turns
+    held, refunded = (turn for turn in result.turns if turn.agent == "clerk@main")
+    assert (refunded.time_s - held.time_s, "re_1" in refunded.summary) == (600, True)
+    assert "Refunds: 24.50 EUR (1)" in result.turns[-1].summary
+    assert (len(result.omissions), set(shop.rglob("*"))) == (1, files)
+
+
+def test_script_of_a_team_can_answer_with_a_file() -> None:
+    stripe = StandIn(f"{TEAMS}/shop/stand_ins.py:stripe")
+    team = Team(str(TEAMS / "shop"), connections={"stripe": stripe})
+    result = simulate(Scenario(teams=[team], messages=[OwnerMessage("books", "?")], duration="1h"))
+    assert not result.failed_turns
+    assert not result.unanswered_questions
+
+
+@pytest.mark.parametrize(("sender", "turn_count"), [("editor", 1), ("other", 0)])
+def test_played_model_counts_as_sandboxed(tmp_path: Path, sender: str, turn_count: int) -> None:
+    directory = copy_team("research", tmp_path)
+    path = directory / "scout/agent.toml"
+    path.write_text(path.read_text().replace('"editor"', f'"{sender}"'))
+    team = Team(str(directory), functions={"editor": lambda turn: turn.ask("scout", "News?")})
+    result = simulate(Scenario(teams=[team], duration="8h"))
+    assert not result.failed_turns
+    assert [turn.agent for turn in result.turns].count("scout@main") == turn_count
+    assert len(result.omissions) == 2
+
+
+def test_quiet_servers_wake_no_model(tmp_path: Path) -> None:
+    directory = copy_team("servers", tmp_path)
+    (directory / "monitor/servers.txt").write_text("")
+    result = simulate(Scenario(teams=[Team(str(directory))], duration="22m"))
+    assert [(turn.agent, turn.outcome) for turn in result.turns] == [("monitor@main", "done")] * 4
+
+
+@pytest.mark.extensions("engines")
+def test_folders_and_engines_of_a_team_need_not_exist(tmp_path: Path) -> None:
+    (tmp_path / "filer").mkdir()
+    (tmp_path / "filer/agent.toml").write_text(
+        'engine = "codex"\nread = ["../books"]\n'
+        'routines.scans = { text = "File.", watch = "../scans", every = "40m" }'
+    )
+    result = simulate(Scenario(teams=[Team(str(tmp_path))], duration="1h"))
+    assert ([turn.outcome for turn in result.turns], len(result.omissions)) == (["done"], 2)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"connections": {}},
+        {"connections": {"stripe": StandIn(str, allow=["*"])}},
+        {"functions": {"clark": str}},
+        {"directory": str(TEAMS)},
+    ],
+)
+def test_invalid_team_is_refused(options: dict[str, Any]) -> None:
+    valid = {"directory": str(TEAMS / "shop"), "connections": {"stripe": StandIn(str)}}
+    with pytest.raises(UsageError):
+        simulate(Scenario(teams=[Team(**valid | options)]))
