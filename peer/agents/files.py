@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from pathlib import PurePath
 
 from peer.agents.definition.config import AgentConfig, load_agent_config
@@ -86,7 +87,8 @@ def _locate_inputs(peer: LocalPeer) -> str | None:
 def _make_engine_source(agent: LocalPeer, config: AgentConfig, path: str) -> AttachmentSource:
     # The text alone decides, because the links in a path can change at any moment.
     path = os.path.normpath(os.path.join(config.directory, path))
-    with open_host(agent) as host:
+    # A simulated agent has neither a home nor a host.
+    with open_host(agent) if agent.folder else nullcontext(agent) as host:
         folders = select_read_folders(host, agent.name, config).usable
         private = [
             entry

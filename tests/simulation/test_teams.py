@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer import OwnerMessage, Scenario, StandIn, Team, UsageError, simulate
+from peer import OwnerMessage, Scenario, StandIn, Team, Turn, UsageError, simulate
 from tests.support.teams import TEAMS, copy_team
 
 pytestmark = pytest.mark.costly
@@ -32,12 +32,17 @@ def test_script_of_a_team_can_answer_with_a_file() -> None:
     assert not result.unanswered_questions
 
 
+def ask_scout(turn: Turn) -> None:
+    if not turn.messages:
+        turn.ask("scout", "News?", attachments=["AGENTS.md"])
+
+
 @pytest.mark.parametrize(("sender", "turn_count"), [("editor", 1), ("other", 0)])
 def test_played_model_counts_as_sandboxed(tmp_path: Path, sender: str, turn_count: int) -> None:
     directory = copy_team("research", tmp_path)
     path = directory / "scout/agent.toml"
     path.write_text(path.read_text().replace('"editor"', f'"{sender}"'))
-    team = Team(str(directory), functions={"editor": lambda turn: turn.ask("scout", "News?")})
+    team = Team(str(directory), functions={"editor": ask_scout})
     result = simulate(Scenario(teams=[team], duration="8h"))
     assert not result.failed_turns
     assert [turn.agent for turn in result.turns].count("scout@main") == turn_count

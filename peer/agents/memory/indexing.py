@@ -153,7 +153,7 @@ def _scan_directory(directory: str) -> tuple[dict[str, int], int]:
 
 def _list_private_paths(agent: LocalPeer, directory: str) -> list[PurePath]:
     """Return the relative paths, in lower case, that the sandbox hides in an agent's directory."""
-    if not load_agent_config(agent.home).engines:
+    if agent.folder is None or not load_agent_config(agent.home).engines:
         return []
     with open_host(agent) as host:
         paths = [

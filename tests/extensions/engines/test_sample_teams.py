@@ -164,8 +164,7 @@ def test_monitor_reports_each_change_once_and_wakes_the_model_only_for_a_failure
 
     def run_check() -> tuple[list[str], bool]:
         laptop("agent", "run", "monitor", "check")
-        while take_turn(laptop, "monitor", script["turn"]):
-            laptop("agent", "resume", "monitor")
+        take_turn(laptop, "monitor", script["turn"])
         has_woken = take_turn(laptop, "oncall", lambda turn: turn.send("kay", "Restart.")) == ""
         return sorted(text.split()[0] for text in read_mail(laptop, "monitor")), has_woken
 
@@ -179,11 +178,13 @@ def test_monitor_reports_each_change_once_and_wakes_the_model_only_for_a_failure
         (team / "monitor/servers.txt").write_text(f"{url} Buy\n{url.removeprefix('http://')}\n")
         add_team(laptop, team)
         assert run_check() == ([], False)
-        statuses += [503] * 4 + [200]
+        statuses += [503] * 3 + [200]
         script.update(save_state=die_after_sending)
         assert run_check() == (["FAILING"], True)
         assert run_check() == (["FAILING"], False)
         assert run_check() == (["FAILING", "RECOVERED"], False)
+    outcomes = [row["outcome"] for row in laptop("agent", "log", "monitor", "--json").json]
+    assert outcomes == ["done", "failed", "done", "done"]
     assert read_mail(laptop, "oncall") == ["Restart."]
 
 

@@ -71,7 +71,7 @@ def report_changes(turn, state, problems):
             alarms.append(f"FAILING {check}: {problem} ({now})")
         elif problem == "" and check in failing:
             recoveries.append(f"RECOVERED {check} (failed from {failing.pop(check)} to {now})")
-    unsent = [*state["unsent"]]
+    unsent = [entry for entry in state["unsent"] if not was_sent(turn, entry[1])]
     if alarms or recoveries:
         unsent.append([owner, "\n".join(alarms + recoveries)])
     if alarms and any(teammate.name == EXPERT for teammate in turn.briefing.team):
@@ -79,12 +79,18 @@ def report_changes(turn, state, problems):
         unsent.append(
             [EXPERT, "\n".join([request, *alarms, "All checks:", format_results(problems)])]
         )
-    if unsent or failing != state["failing"]:
-        # After a kill, the repeated turn sends the same texts, and the journal drops duplicates.
+    if unsent or state["unsent"] or failing != state["failing"]:
+        # The texts are stored first, so that the next run can send the rest after a kill.
         save_state(failing, unsent)
         for recipient, text in unsent:
             turn.send(recipient, text)
         save_state(failing, [])
+
+
+def was_sent(turn, text):
+    """Return whether one of the last turns has sent a text before it was interrupted."""
+    items = [item for past in turn.briefing.recent_turns for item in past.sent]
+    return any(item.kind == "note" and turn.read(item.id) == text for item in items)
 
 
 def save_state(failing, unsent):
