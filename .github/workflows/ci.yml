@@ -40,6 +40,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          fetch-depth: 0  # The tests of the migration run the previous release.
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:

@@ -47,8 +47,6 @@ def test_modules_use_only_the_code_and_tables_of_required_extensions(sources: li
     }
     for source in sources:
         used = {table_owners.get(table, "") for table in TABLE_USE.findall(source.text)} - {""}
-        if source.path.startswith("peer/service/migration/"):
-            used.clear()  # It reads the database of 0.4, which always has all tables.
         for name in used.union(EXTENSION_IMPORT.findall(source.text)):
             assert get_owner(source.path) in users[name], f"{source.path} uses {name}"
 

@@ -14,7 +14,7 @@ from peer.interfaces.cli import cli
 from peer.interfaces.cli.groups import find_command_words
 from tests.support.peer_cli import ROOT
 
-_ABOUT_EARLIER_VERSIONS = {ROOT / "CHANGELOG.md", ROOT / "peer/service/migration/obstacles.py"}
+_ABOUT_EARLIER_VERSIONS = {ROOT / "CHANGELOG.md"}
 _NAMES = "|".join(cli.list_commands(click.Context(cli)))
 # Outside of code markup, "peer" may be a noun, so a command's name has to follow it.
 _MENTION = re.compile(

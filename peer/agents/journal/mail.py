@@ -53,12 +53,7 @@ class _Journal(TurnJournal[LocalPeer]):
             and (re == question.id or (re is None and addresses == [question.author]))
             and all(isinstance(body, Note | Answer) for body in bodies)
         )
-        arguments = [
-            [label for _, label in recipients],
-            [[body.kind, wire.dump(body) | dict.fromkeys(_DERIVED_FIELDS, "")] for body in bodies],
-            re or "",
-            [file.name for file in files],
-        ]
+        arguments = describe_send([label for _, label in recipients], bodies, re, files)
 
         def record(then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
             record_action(peer, turn, ITEM, arguments, result=" ".join(ids))
@@ -75,6 +70,18 @@ class _Journal(TurnJournal[LocalPeer]):
             entry.turn_id != turn.id and item_id in (entry.result or "").split()
             for entry in peer.home[JournalStore].list_entries(turn.journal_id)
         )
+
+
+def describe_send(
+    labels: Sequence[str], bodies: Sequence[Body], re: str | None, files: Sequence[Attachment]
+) -> list[object]:
+    """Return the arguments by which a journal recognises items. `labels` name the recipients."""
+    return [
+        [*labels],
+        [[body.kind, wire.dump(body) | dict.fromkeys(_DERIVED_FIELDS, "")] for body in bodies],
+        re or "",
+        [file.name for file in files],
+    ]
 
 
 def _has_sent_files(peer: LocalPeer, files: Sequence[Attachment], entry: JournalEntry) -> bool:

@@ -300,17 +300,21 @@ def report_stopped_requests(peer: LocalPeer) -> None:
     for cause in peer.home[TurnStore].list_causes("failed", "held"):
         turns = peer.home[TurnStore].list_journal_turns(cause.journal_id or 0)
         if turns and cause.state == "failed":
-            notice = (
-                f"{peer.name} failed {MAX_FAILURES} times on {_name_request(cause)}, and has set "
-                f"it aside. `peer agent log {peer.name}` shows its owner the reason."
-            )
-            send_notice(peer, turns[-1], cause, Note(text=notice))
+            send_notice(peer, turns[-1], cause, Note(text=describe_failure(peer, cause)))
         elif turns and (reader := find_reader(peer, [cause])) and reader.is_person:
             notice = (
                 f"{peer.name} has stopped working on {_name_request(cause)}, because it may be in "
                 f"a loop. Its owner can continue with `peer agent resume {peer.name}`."
             )
             send_notice(peer, turns[-1], cause, Note(text=notice))
+
+
+def describe_failure(peer: LocalPeer, cause: Cause) -> str:
+    """Return the notice about a request that is set aside."""
+    return (
+        f"{peer.name} failed {MAX_FAILURES} times on {_name_request(cause)}, and has set "
+        f"it aside. `peer agent log {peer.name}` shows its owner the reason."
+    )
 
 
 def _name_request(cause: Cause) -> str:

@@ -23,6 +23,7 @@ Modules:
     notifier_exchange   Sharing the targets between the user's machines.
     pairing             Connecting a bot to its owner, for `connect_command`.
     election            Choosing the machine that reads a bot.
+    migration           The progress of version 0.5.
 
 A tick never sends, so a slow server delays neither ticks nor mail. Other extensions take part
 through action items, operations and `peer.interfaces.chat`.

@@ -23,6 +23,7 @@ from peer.extensions.chat.formatting import format_reply
 from peer.extensions.chat.notifier_exchange import identify_target
 from peer.extensions.chat.progress import Chat, Outcome
 from peer.extensions.chat.scan import READ_LOCK
+from peer.extensions.chat.state_keys import TELEGRAM_NEXT_UPDATE
 from peer.extensions.chat.wire import BotAccount, Service
 from peer.home import lock
 from peer.home.clock import sleep_ms
@@ -35,6 +36,7 @@ MIN_BACKOFF_MS = 2_000
 MAX_BACKOFF_MS = 60_000
 _RETRY_INTERVAL_MS = 5_000  # For drafts and replies.
 _ELECTION_INTERVAL_MS = 10_000
+_OLD_PAGE_EVENTS = 100
 _MAX_PAGES = 100
 _LONG_PAGE_EVENTS = 50  # More may follow. A service returns 100, of which some may be joined.
 
@@ -86,7 +88,7 @@ def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], Non
 def _run_round(chat: Chat) -> None:
     """Do all that is due. Raise `SendError` if the events cannot be fetched."""
     for _ in range(_MAX_PAGES):  # Anyone can write to a bot, and the next round may be a tick away.
-        events = chat.bot.receive(chat.load().cursor)
+        events = _receive_events(chat)
         for event in events:
             if event.has_content or event is events[-1]:
                 _handle_event(chat, event)
@@ -104,6 +106,17 @@ def _run_round(chat: Chat) -> None:
         _report_state(chat.peer, chat.bot.account, error)
     else:
         _report_state(chat.peer, chat.bot.account, None)
+
+
+def _receive_events(chat: Chat) -> list[Event]:
+    """Return the next events, without the content of the last page that version 0.5 handled.
+
+    Its position is no cursor, because Telegram restarts its numbers after a week without updates.
+    """
+    end = chat.peer.home.state.get(TELEGRAM_NEXT_UPDATE)
+    handled = {*map(chat.bot.identify_event, range(max(end - _OLD_PAGE_EVENTS, 0), end))}
+    events = chat.bot.receive(chat.load().cursor)
+    return [Event(event.id, event.cursor) if event.id in handled else event for event in events]
 
 
 def _handle_event(chat: Chat, event: Event) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from peer.extensions.chat import MODULE, PING_MODULE
 from peer.home.local_peer import LocalPeer
@@ -21,6 +21,11 @@ class ChatServiceHooks(ServiceHooks):
 
         is_due = elapsed_ms >= _MIN_TICK_INTERVAL_MS and should_start_resident(peer)
         return "home" if is_due else ""
+
+    def migrate(self, peer: LocalPeer, agents: Sequence[LocalPeer]) -> Iterator[str]:
+        from peer.extensions.chat.migration import migrate_chat
+
+        return migrate_chat(peer, agents)
 
     def apply_setting(
         self, open_peer: Callable[[], LocalPeer], name: str, value: str

@@ -13,4 +13,5 @@ NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
 NOTIFIER_SIGNER = KeyFamily(TextKey, "notifier_signer")  # By author: the key that signed it.
 NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: a digest of the sent state.
 NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
+TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")  # Where version 0.5 has stopped reading.
 CHAT_PROGRESS = KeyFamily(TextKey, "chat_progress")  # By bot and user.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -44,6 +44,16 @@ class TaskServiceHooks(ServiceHooks):
         yield from check_sleep_inhibitor(
             home, [entry for entry in identities if not find_host_folder(entry[0])]
         )
+
+    def migrate(self, peer: LocalPeer, agents: Sequence[LocalPeer]) -> Iterable[str]:
+        from peer.extensions.tasks.turns.migration import migrate_tasks
+
+        return migrate_tasks(peer, agents)
+
+    def migrate_agent(self, agent: LocalPeer, host: LocalPeer) -> None:
+        from peer.extensions.tasks.turns.migration import record_tasks
+
+        record_tasks(agent, host)
 
     def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
         yield "It can wake your sessions, run your tasks with their code, and give you tasks."

@@ -25,7 +25,6 @@ from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
 SCHEMA_VERSION = 22  # Stored as SQLite's `user_version`.
-_SCHEMA_VERSION_0_5 = 20
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 _SELECT_SCRIPTS_STAMP = "SELECT value FROM key_value WHERE name = 'extension_tables'"
 # The key that is set until erasures have reached the extensions that were absent at the time.
@@ -393,9 +392,7 @@ class Database:
         if 0 < version < SCHEMA_VERSION:  # `peer.service.migration` runs before this.
             raise HomeError(
                 f"{self.path} was written by an earlier version",
-                "use version 0.5.0 with it, because this version cannot upgrade it"
-                if version == _SCHEMA_VERSION_0_5
-                else "if it is from a backup of version 0.4, restore its identity.json too",
+                "run `peer status`; if it is from a backup, first restore its identity.json too",
             )
         if version > SCHEMA_VERSION:
             raise HomeError(

@@ -201,7 +201,7 @@ def diagnose_unwritable_disk(path: str) -> str | None:
 
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
-IDENTITY_FORMAT = 2  # Of `identity.json`. Version 0.4 stated 1, and earlier versions none.
+IDENTITY_FORMAT = 3  # Of `identity.json`. Version 0.5 stated 2, 0.4 stated 1, and earlier none.
 START_AGAIN_REMEDY = (
     "to keep its insights, use version 0.3 on the old home for `knowledge export DIR`, `connect "
     "--remove` and `schedule remove --all`; then move that home away, and with this version run "
@@ -336,14 +336,15 @@ def refuse_old_home(home: str) -> None:
                 refuse_old_identity(os.path.join(home, role, name), f"the home {home}")
 
 
-def list_outdated_peers(home: str) -> list[str]:
-    """Return the directories of the peers that have yet to be migrated from version 0.4."""
+def list_outdated_peers(home: str, formats: tuple[int, ...] = (1, 2)) -> list[str]:
+    """Return the directories of the peers with one of some earlier values of `IDENTITY_FORMAT`."""
+    prefixes = tuple(b'{"format":%d,' % number for number in formats)  # The JSON is canonical.
     folders = []
     with suppress(OSError):
         for name in sorted(os.listdir(os.path.join(home, "peers"))):
             folder = os.path.join(home, "peers", name)
             with suppress(OSError), open(os.path.join(folder, "identity.json"), "rb") as file:
-                if file.read().startswith(b'{"format":1,'):  # The JSON is canonical.
+                if file.read().startswith(prefixes):
                     folders.append(folder)
     return folders
 

@@ -144,12 +144,3 @@ def test_disabled_hooks_are_reported_by_connect_and_doctor(cli: PeerCli, account
     write_file(account / ".claude/settings.json", '{"disableAllHooks": true}')
     assert "disableAllHooks" in str(cli("connect", "claude", "--json").json[0]["steps"])
     assert "critical" in list_doctor_levels(cli)
-
-
-def test_program_with_the_old_plugin_is_left_unchanged(cli: PeerCli, account: Path) -> None:
-    """AGENT-4."""
-    write_file(account / ".claude/settings.json", '{"enabledPlugins": {"peer@soma": true}}')
-    before = read_files(account)
-    cli("connect", "claude", code=1)
-    cli("connect", "claude", "--remove", code=1)
-    assert read_files(account) == before

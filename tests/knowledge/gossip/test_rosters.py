@@ -6,8 +6,6 @@ from collections.abc import Collection, Iterator
 
 import pytest
 
-from peer.home.storage import state_keys
-from peer.service.migration.home import split_stored_chains
 from peer.trust.governance.remote_members import find_encryption_key, get_remote_roster
 from soma_protocol import canonical, limits
 from soma_protocol.cache import enable_cache
@@ -15,7 +13,6 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.remote_roster import split_roster_chain
 from soma_protocol.messages import Note
 from soma_registry import layout
-from tests.support import homes
 from tests.support.links import (
     add_bridge,
     copy_linked_clusters,
@@ -108,16 +105,6 @@ def test_automatic_mail_passes_either_dead_bridge_without_a_retry(tree: Tree, cl
         sync(tree, offline=(bridge.address, bridge.linked[cluster].address))
         assert prefix in read_inbox_texts(tree[FAR].peers["ada"])
     assert len(read_inbox_texts(tree[FAR].peers["ada"])) == 3
-
-
-def test_chain_of_an_earlier_release_is_still_valid_after_the_migration(tree: Tree) -> None:
-    ada = tree[HOME].peers["ada"]
-    chain = tree[HOME].read_file(layout.roster_chain_path("to-eu", "eu.top"))
-    homes.set_value(ada, state_keys.BytesKey("remote_roster:eu.top"), chain)
-    for _ in range(2):
-        with ada.home.transaction():
-            split_stored_chains(ada.home)
-        assert get_remote_roster(ada, "eu.top") is not None
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The migration of homes that the real release 0.4.0 has written, and networks of both versions."""
+"""The migration of homes that the real release 0.5.0 has written, and networks of both versions."""
 
 from __future__ import annotations
 
@@ -11,74 +11,54 @@ import shutil
 import signal
 import sqlite3
 import sys
-import tomllib
 from collections.abc import Iterator
-from contextlib import closing
-from dataclasses import replace
+from contextlib import ExitStack, closing
 from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
 
+pytest.importorskip("peer.extensions.chat")
+
 from peer.home import lock, marks
-from peer.home.storage.database import Database
-from peer.home.storage.paths import list_outdated_peers, read_identity
+from peer.home.clock import SystemClock
+from peer.home.storage.database import SCHEMA_VERSION, Database
+from peer.home.storage.paths import list_outdated_peers
 from peer.service.migration import home as migration
-from peer.service.migration.settings import convert_settings
-from peer.service.scheduling.install import list_scheduled_folders
 from peer.service.scheduling.service import disable_service, wait_for_service
 from soma_protocol.errors import HomeError, HumanNeededError
+from tests.support.bots.telegram import TelegramServer
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.previous_release import (
-    ANY_PEER,
     FAKE_CLAUDE,
     ReleasedCli,
     export_release,
-    finish_task,
+    settle,
     wait_for_processes,
     write_network,
 )
 from tests.support.scheduler_tools import FakeSchedulerTools
 
-pytestmark = [pytest.mark.integration, pytest.mark.posix, pytest.mark.timeout(300)]
-
-
-def migrate_until_killed(home: str, last_step: int) -> None:
-    """Die before a numbered step: the renaming of a file, a commit, or the copying of messages."""
-    steps, connect = itertools.count(), sqlite3.connect
-
-    def count_step(name: str, *_: object) -> None:
-        is_step = name.startswith(("os.rename", "COMMIT", "INSERT INTO item "))
-        if is_step and next(steps) == last_step:
-            os.kill(os.getpid(), signal.SIGKILL)
-
-    def connect_traced(path: str, **options: Any) -> Any:
-        db = connect(path, **options)
-        db.set_trace_callback(count_step)
-        return db
-
-    pytest.MonkeyPatch().setattr(sqlite3, "connect", connect_traced)
-    sys.addaudithook(count_step)
-    migration.migrate_home(home)
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.posix,
+    pytest.mark.extensions("tasks"),
+    pytest.mark.timeout(900),
+]
 
 
 class Machines(NamedTuple):
     """The two machines of `write_network`, each with the commands of both versions."""
 
-    old_laptop: PeerCli
-    old_server: PeerCli
+    old_laptop: ReleasedCli
+    old_server: ReleasedCli
     laptop: PeerCli
     server: PeerCli
     tools: FakeSchedulerTools
-
-    def reset(self) -> None:
-        """Restore all files in place, because homes and jobs contain absolute paths."""
-        wait_for_processes(self.laptop)
-        base = self.laptop.base.parent
-        shutil.rmtree(base)
-        shutil.copytree(base.with_name("saved"), base, symlinks=True)
+    telegram: TelegramServer
+    updates: list[Any]
 
 
 @pytest.fixture(scope="module")
@@ -94,17 +74,30 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
     for name in ("kay", "core"):
         (directory := base / "live" / name).mkdir()
         old.append(ReleasedCli(directory, env | {"PEER_NAME": name}, source=base / "source"))
-        new.append(PeerCli(directory, env | {"PEER_NAME": name}))
-    write_network(*old)
-    shutil.copytree(base / "live", base / "saved", symlinks=True)
-    yield Machines(old[0], old[1], new[0], new[1], tools)
+        # Forked processes could not be found by their arguments.
+        new.append(PeerCli(directory, env | {"PEER_NAME": name}, warm=False))
+    with TelegramServer() as telegram:
+        with ExitStack() as locks:  # A service would decide the order of events.
+            for cli in old:
+                cli.home.mkdir(0o700)
+                locks.enter_context(lock.try_acquire(str(cli.home), lock.SERVICE_LOCK))
+            updates = write_network(old[0], old[1], telegram)
+        shutil.copytree(base / "live", base / "saved", symlinks=True)
+        yield Machines(old[0], old[1], new[0], new[1], tools, telegram, updates)
     shutil.rmtree(base)
 
 
 @pytest.fixture
-def machines(written: Machines) -> Machines:
-    written.reset()
-    return written
+def machines(written: Machines) -> Iterator[Machines]:
+    """Restore all files in place, because homes and jobs contain absolute paths."""
+    base = written.laptop.base.parent
+    shutil.rmtree(base)
+    shutil.copytree(base.with_name("saved"), base, symlinks=True)
+    written.telegram.updates[:] = written.updates
+    written.telegram.messages.clear()
+    yield written
+    wait_for_processes(written.laptop)
+    wait_for_processes(written.server)
 
 
 def query(folder: Path, sql: str) -> list[Any]:
@@ -120,221 +113,211 @@ def read_files(directory: Path) -> dict[str, object]:
         if path.name == "home.db":
             with closing(sqlite3.connect(path)) as db:
                 for (table,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"):
-                    rows = db.execute(f"SELECT * FROM {table}")
-                    # The notice of the upgrade has the current time.
-                    files[f"{name}/{table}"] = [row for row in rows if row[0] != "upgraded"]
+                    files[f"{name}/{table}"] = db.execute(f"SELECT * FROM {table}").fetchall()
         elif path.is_file() and not name.endswith(("lock", "-wal", "-shm", ".new")):
             files[name] = path.read_bytes()
     return files
 
 
-def list_texts(cli: PeerCli, *options: str) -> list[str]:
-    return [message["text"] for message in cli("inbox", "--json", *options).json]
+def list_texts(cli: PeerCli) -> list[str]:
+    return [message["text"] for message in cli("inbox", "--all", "--json").json]
 
 
 def list_actions(cli: PeerCli, kind: str) -> list[Any]:
     return [item for item in cli("status", "--json").json["action_items"] if item["kind"] == kind]
 
 
-def assert_refused(cli: PeerCli) -> str:
-    """Check that a command exits with 6 and changes nothing, and return its error."""
-    before = read_files(cli.base)
-    error = cli("status", code=6).stderr
-    assert read_files(cli.base) == before
-    return error
-
-
-def test_first_command_keeps_keys_members_mail_knowledge_and_orders(machines: Machines) -> None:
+def test_every_peer_gets_the_schema_of_a_new_one_and_keeps_its_files(machines: Machines) -> None:
     """FORMAT-2."""
-    laptop = machines.laptop
-    folder = laptop.get_peer_dir("kay")
-    keys = {path: path.read_bytes() for path in laptop.home.glob("*/*/key*")}
-    [old_hit] = machines.old_laptop("knowledge", "search", "valves", "--json").json["hits"]
-
-    assert str(folder / migration.BACKUP_FOLDER) in laptop("tick", "--all", env=ANY_PEER).stderr
-    assert {path: path.read_bytes() for path in keys} == keys
-    assert list_actions(laptop, "upgraded")
-    states = {row["name"]: row["state"] for row in laptop("member", "list", "--json").json}
-    assert (states["core"], states["scout"]) == ("alive", "halted")
-    laptop("charter", "goal", "add", "news", "Write news.")
-    laptop("member", "invite", "guest")
-    assert "Track prices." in laptop("charter", "show").stdout
-    [unread] = [row for row in laptop("inbox", "--json").json if row["text"] == "unread"]
-    laptop("message", "show", unread["id"], "--save", ".")
-    assert (laptop.base / "prices.txt").read_text() == "14 euros"
-    [hit] = laptop("knowledge", "search", "valves", "--json").json["hits"]
-    assert hit["id"] == old_hit["id"]
-    assert query(folder, "SELECT * FROM endorsement") == [(hit["id"], "kay@lab")]
-
-    laptop("knowledge", "add", "Pumps need oil.", "--topic", "pumps", "--everywhere")
-    for _ in range(2):
-        laptop("tick", "--all", env=ANY_PEER)
-    assert laptop("knowledge", "search", "pumps", "--as", "pia", "--json").json["hits"]
-    schema = "SELECT name, sql FROM sqlite_master WHERE name NOT LIKE '%fts%' ORDER BY name"
-    with closing(Database(":memory:")) as new:
-        assert query(folder, schema) == new.read(schema)
+    schema = "SELECT name, sql FROM sqlite_master ORDER BY name"
+    for cli in (machines.laptop, machines.server):
+        before = read_files(cli.base)
+        migration.migrate_home(str(cli.home))
+        after = read_files(cli.base)
+        changed = {name for name in before if before[name] != after.get(name)}
+        assert {Path(name).name for name in changed if "home.db" not in name} == {"identity.json"}
+        assert all(name.startswith("home/peers/") for name in changed | (after.keys() - before))
+        for folder in cli.home.glob("peers/*/"):
+            with closing(Database(":memory:")) as new:
+                assert query(folder, schema) == new.read(schema)
 
 
-def test_held_message_stays_held_until_its_approval(machines: Machines) -> None:
+def test_unfinished_work_ends_once_and_the_phone_gets_only_news(machines: Machines) -> None:
+    """FORMAT-180, FORMAT-181."""
     laptop, server = machines.laptop, machines.server
-    laptop("resume", "scout")
-    server("tick")
-    assert "held" not in list_texts(laptop, "--as", "scout")
-    [request] = laptop("approve", "--json").json
-    laptop("approve", request["id"])
-    server("tick")
-    assert "held" in list_texts(laptop, "--as", "scout")
+    earlier = list_texts(machines.old_laptop)
+    settle(laptop)
+    [question] = list_actions(laptop, "question")
+    laptop("message", "reply", question["id"], "seven")
+    for cli in (server, server, laptop):
+        settle(cli)
+    news = ["refunded", "got seven", "got in the folder?"]
+    assert sorted(list_texts(laptop)) == sorted([*earlier, *news])
+    assert len(laptop("knowledge", "search", "refunds", "--json").json["hits"]) == 1
+    assert list_texts(server).count("undelivered") == 1
+
+    shown = [message.text for message in machines.telegram.messages]
+    expected = [*news, "refunding", "/do TEXT", "--import-mcp"]
+    assert [sum(word in text for text in shown) for word in expected] == [1] * 6, shown
+    assert len(shown) == len(expected), shown
+
+    clerk = server.get_peer_dir("clerk")
+    assert query(clerk, "SELECT count(*) FROM routine WHERE set_by = 'agent'") == [(1,)]
+    query(clerk, "UPDATE routine SET next_at = 1 WHERE set_by = 'agent'")
+    query(clerk, "UPDATE turn_cause SET due_at = 1 WHERE state = 'pending'")
+    for request in laptop("approve", "--json").json:
+        laptop("approve", request["id"], *["--deny"] * ("valves" in str(request)))
+    settle(server)
+    settle(server)
+    late = [row["kind"] for row in laptop("inbox", "--json").json if row["text"] == "got"]
+    assert sorted(late) == ["answer", "note", "note"]  # The question, the reminder and the task.
+    assert list_texts(server).count("counted") == 1  # Stock has got the held message.
 
 
-@pytest.mark.extensions("code")
-def test_settings_skills_and_spending_are_kept_and_tasks_work(machines: Machines) -> None:
+def test_report_names_the_changes_of_this_home_and_no_right_grows(machines: Machines) -> None:
+    """FORMAT-181."""
+    server = machines.server
+    stock = server.get_peer_dir("stock")
+    next_turn = query(stock, "SELECT value FROM key_value WHERE name = 'next_turn_at'")
+    report = server("agent", "list").stderr
+    assert re.findall(r"add (\w+) --every", report) == ["stock"]
+    assert re.findall(r"add (\w+) --import-mcp", report) == ["writer"]
+    assert "plant.lab" in report
+    assert "/do" not in report
+    [item] = list_actions(server, "upgraded")
+    assert "plant.lab" in Path(item["remedy"].split()[-1]).read_text()
+    assert query(stock, "SELECT next_at FROM routine") == next_turn
+    for name, every in {"clerk": None, "stock": "12h", "writer": "never"}.items():
+        sql = "SELECT value FROM key_value WHERE name = 'agent_config'"
+        config = json.loads(query(server.get_peer_dir(name), sql)[0][0])
+        assert config["every"] == every
+        assert not any(config[key] for key in ("exports_insights", "connections", "accept_from"))
+    sql = "SELECT json_extract(options, '$.private') FROM task"
+    assert query(server.get_peer_dir("core"), sql) == [(1,)]
+    server("agent", "log", "clerk")
+    server("agent", "add", "writer", "--import-mcp", "--yes")
+
+
+def test_link_keeps_its_knowledge_rosters_and_budget(machines: Machines) -> None:
     laptop = machines.laptop
-    folder = laptop.get_peer_dir("kay")
-    result = laptop("config", "show", "--json")
-    assert "ping.timeout_s" in result.stderr
-    text = (folder / "settings.toml").read_text()
-    assert "# For the nightly script." in text
-    assert tomllib.loads(text)["work"]["trusted_squads"] == "dev"
-    assert tomllib.loads(text)["memory"] == {"inject": "words"}
-    assert (folder / "skills/sort/SKILL.md").exists()
-    assert "1.25" in laptop("status", "spend", "--json").stdout
-    assert laptop("task", "list", "--all", "--json").json == []
-    laptop = replace(laptop, warm=False)  # Forked workers cannot be found by their arguments.
-    task_id = finish_task(laptop)
-    laptop("task", "diff", task_id)
-    laptop("task", "merge")
-    assert (laptop.base / "shop/work.txt").read_text() == "line\nline\n"
+    [old] = machines.old_laptop("knowledge", "search", "frost", "--json").json["hits"]
+    [new] = laptop("knowledge", "search", "frost", "--json").json["hits"]
+    assert (new["id"], new["author"]) == (old["id"], old["author"])
+    kay = laptop.get_peer_dir("kay")
+    assert query(kay, "SELECT source, count FROM forward_count") == [("plant.lab", 1)]
+    assert query(kay, "SELECT value FROM key_value WHERE name GLOB 'remote_member_c*'") == [(2,)]
+    laptop("knowledge", "add", "Pumps need oil.", "--everywhere", "--as", "pia")
+    settle(laptop)
+    settle(laptop)
+    assert laptop("knowledge", "search", "pumps", "--json").json["hits"]
 
 
-def test_stored_item_of_a_removed_kind_becomes_unknown(machines: Machines) -> None:
-    """FORMAT-5."""
-    folder = machines.laptop.get_peer_dir("kay")
-    query(folder, "UPDATE item SET kind = 'mentoring' WHERE kind = 'note'")
-    machines.laptop("inbox", "--all")
-    assert query(folder, "SELECT DISTINCT understood FROM item WHERE kind = 'mentoring'") == [(0,)]
-
-
-def test_mixed_network_names_the_old_machine_and_loses_no_mail(machines: Machines) -> None:
+def test_old_server_is_named_and_still_answers(machines: Machines) -> None:
     """FORMAT-31."""
-    laptop, old_server = machines.laptop, machines.old_server
-    machines.old_laptop("tick")  # The server's heartbeat is not new after the upgrade.
-    for _ in range(2):
-        laptop("tick", "--all", env=ANY_PEER)
-    [item] = list_actions(laptop, "other_version")
-    assert "core" in item["remedy"]
-    assert any(item["remedy"] in line for line in laptop("tick", "--json").json["problems"])
-    assert item["remedy"] in laptop.run(["doctor", "--json"]).stdout
-
-    laptop("send", "core", "from new")
-    assert old_server("tick", "--json").json["quarantined"] == 0
-    old_server("send", "kay", "from old")
-    assert list_texts(old_server).count("from new") == 1
-    assert {"unread", "in the folder", "from old"} <= set(list_texts(laptop))
-    machines.server("tick")
-    laptop("tick")
+    laptop = machines.laptop
+    settle(laptop)
+    assert [item["subject"] for item in list_actions(laptop, "other_version")] == ["core"]
+    laptop("send", "clerk", "from new?", "--kind", "question")
+    settle(machines.old_server)
+    assert list_texts(laptop).count("got from new?") == 1
+    assert machines.old_server("message", "quarantine", "list", "--json").json == []
+    settle(machines.server)
+    settle(laptop)
     assert not list_actions(laptop, "other_version")
 
 
-def test_concurrent_commands_migrate_once_and_deliver_queued_mail(machines: Machines) -> None:
+def test_old_laptop_gets_answers_and_after_its_upgrade_the_requests(machines: Machines) -> None:
+    """FORMAT-180."""
+    old, server = machines.old_laptop, machines.server
+    old("send", "clerk", "propose")
+    for cli in (server, server, old):
+        settle(cli)
+    assert {"refunded", "got in the folder?"} <= {*list_texts(old)}
+    assert old("message", "quarantine", "list", "--json").json == []
+    assert list_actions(old, "other_version")
+    settle(machines.laptop)
+    assert "Be brief." in machines.laptop("approve", "--json").stdout
+
+
+def test_concurrent_commands_migrate_once(machines: Machines) -> None:
     texts = ["first", "second", "third"]
     commands = [machines.laptop.start("send", "core", text) for text in texts]
-    assert [command.wait(100) for command in commands] == [0, 0, 0]
-    machines.laptop("tick")
-    assert sorted(list_texts(machines.server)) == [*texts, "undelivered"]
+    assert [command.wait(200) for command in commands] == [0, 0, 0]
+    assert sorted(text for text in list_texts(machines.server) if text in texts) == texts
     backup = machines.laptop.get_peer_dir("kay") / migration.BACKUP_FOLDER
-    assert query(backup, "PRAGMA user_version") == [(15,)]
+    assert query(backup, "PRAGMA user_version") == [(20,)]
 
 
-def test_old_job_migrates_and_restarts_the_service_until_it_is_replaced(machines: Machines) -> None:
+def test_old_job_migrates_once_the_old_service_has_stopped(machines: Machines) -> None:
     laptop, old = machines.laptop, machines.old_laptop
-    assert isinstance(old, ReleasedCli)
     folder = str(laptop.get_peer_dir("kay"))
-    old("config", "schedule", "install", "--daemon")
-    wait_until(lambda: marks.is_served(folder))
-    old_pid = json.loads(Path(folder, "service.status").read_bytes())[1]
+    old("config", "schedule", "5m")
+    marks.set_mark(folder, marks.ENABLED)
     job = re.search(r" peer (tick .*?) >>", machines.tools.crontab or "")
     assert job
-    version_file = old.source / "peer/core/version.py"
+    old(*shlex.split(job[1]))
+    wait_until(lambda: marks.is_served(folder))
+    old_pid = json.loads((laptop.home / "service.status").read_bytes())[0]
+    version_file = old.source / "peer/kernel/base/version.py"
     removed = version_file.rename(old.source / "removed")  # As an installer does.
     try:
-        laptop(*shlex.split(job[1]))
+        wait_until(lambda: laptop.run(shlex.split(job[1])).exit_code == 0)
         assert wait_for_service(folder).state == "syncing"
-        laptop.run(["doctor", "--fix"])
-        assert set(re.findall(r" peer (\w+ \S+)", machines.tools.crontab or "")) == {
-            "tick --scheduled"
-        }
-        assert list_scheduled_folders(str(laptop.home)).count(folder) == 1
+        wait_until(lambda: any("/do" in each.text for each in machines.telegram.messages))
     finally:
-        os.kill(old_pid, signal.SIGTERM)
+        os.kill(old_pid, signal.SIGKILL)
         removed.rename(version_file)
-        disable_service(folder)
+        for path in laptop.home.glob("peers/*/"):
+            disable_service(str(path))
 
 
-def test_running_old_service_postpones_the_migration(
-    machines: Machines, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("name", "file"),
+    [("core", "run.lock"), ("core", "tasks/a/attempt.lock"), ("clerk", "turn.lock")],
+)
+def test_running_work_postpones_the_migration(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch, name: str, file: str
 ) -> None:
+    """FORMAT-30."""
     monkeypatch.setattr(migration, "_STOP_TIMEOUT_MS", 0)
-    folder = str(machines.server.get_peer_dir("core"))
-    with lock.try_acquire(folder, lock.DAEMON_LOCK), pytest.raises(HumanNeededError):
-        migration.migrate_home(str(machines.server.home))
+    server = machines.server
+    (server.get_peer_dir(name) / file).parent.mkdir(parents=True, exist_ok=True)
+    before = read_files(server.home)
+    with lock.try_acquire(str(server.get_peer_dir(name)), file), pytest.raises(HumanNeededError):
+        migration.migrate_home(str(server.home))
+    assert read_files(server.home) == before
 
 
-def test_unmerged_and_unfinished_tasks_are_refused_until_settled(machines: Machines) -> None:
+@pytest.mark.parametrize("version", [15, 21, SCHEMA_VERSION, SCHEMA_VERSION + 1])
+def test_peer_of_another_version_leaves_the_home_unchanged(
+    machines: Machines, version: int
+) -> None:
     """FORMAT-30."""
-    old = machines.old_laptop
-    unmerged = finish_task(old)
-    unfinished = old("do", "noop", "--every", "0 7 1 1 *", "--json").json["id"]
-    error = assert_refused(machines.laptop)
-    assert unmerged[:8] in error
-    assert unfinished[:8] in error
-    for command in re.findall(r"`peer (.*?)`", error)[:2]:
-        old(*command.replace("ID", unfinished).split())
-    machines.laptop("tick")
+    server = machines.server
+    query(folder := server.get_peer_dir("stock"), f"PRAGMA user_version = {version}")
+    if is_older := version == 15:
+        identity = folder / "identity.json"
+        identity.write_text(identity.read_text().replace('"format":2', '"format":1'))
+    before = read_files(server.home)
+    assert ("0.5.0" in server("status", code=6 if is_older else 1).stderr) == is_older
+    assert read_files(server.home) == before
 
 
-@pytest.mark.parametrize(
-    ("use", "undo"),
-    [
-        ("steward rotate --add KEY --threshold charter=2", ""),
-        ("steward reset kay --since 1s --drop all", ""),
-        ("steward delegate lab --to KEY --role delegation", "steward delegate lab --to KEY"),
-        ("charter sign budget.toml", "charter sign charter.toml"),
-        ("member invite ci --workers 2", "member invite --cancel ci"),
-    ],
-)
-def test_removed_feature_is_refused(machines: Machines, use: str, undo: str) -> None:
+def test_damage_in_one_peer_leaves_all_peers_old(machines: Machines) -> None:
     """FORMAT-30."""
-    budget = '[[budgets]]\nresource = "send"\namount = 9\nper = "1d"\n'
-    (machines.laptop.base / "budget.toml").write_text(budget)
-    key = f"ann:{read_identity(str(machines.laptop.get_peer_dir('pia'))).key}"
-    machines.old_laptop(*use.replace("KEY", key).split())
-    remedy = " ".join(undo.split()[:2]) or "knowledge export"
-    assert f"`peer {remedy}" in assert_refused(machines.laptop)
-    if undo:
-        machines.old_laptop(*undo.replace("KEY", key).split())
-        machines.laptop("resume", "scout")
-        machines.laptop("tick")
-
-
-@pytest.mark.parametrize(
-    ("name", "text"),
-    [("settings.toml", "[schedule]\ncron = 1"), ("home.db", "junk" * 999)],
-    ids=["settings", "database"],
-)
-def test_damage_in_one_peer_leaves_all_peers_old(machines: Machines, name: str, text: str) -> None:
-    (machines.laptop.get_peer_dir("scout") / name).write_text(text)
-    machines.laptop("status", code=6)
-    assert query(machines.laptop.get_peer_dir("kay"), "PRAGMA user_version") == [(15,)]
+    (machines.server.get_peer_dir("core") / "home.db").write_text("junk" * 999)
+    machines.server("status", code=6)
+    assert query(machines.server.get_peer_dir("clerk"), "PRAGMA user_version") == [(20,)]
 
 
 def test_full_disk_at_the_last_peer_leaves_all_peers_old(
     machines: Machines, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    connect, home = sqlite3.connect, machines.laptop.home
+    connect, home = sqlite3.connect, machines.server.home
 
-    def connect_without_room(path: Path, **options: Any) -> Any:
+    def connect_without_room(path: str, **options: Any) -> Any:
         db = connect(path, **options)
-        if path.parent.name.startswith("scout."):
+        if Path(path).parent.name.startswith("core."):
             db.execute("PRAGMA max_page_count = 1")
         return db
 
@@ -344,16 +327,38 @@ def test_full_disk_at_the_last_peer_leaves_all_peers_old(
         with pytest.raises(HomeError):
             migration.migrate_home(str(home))
     assert before.items() <= read_files(home).items()
-    assert "unread" in list_texts(machines.laptop)
+    assert migration.migrate_home(str(home))
+
+
+def migrate_until_killed(home: str, last_step: int) -> None:
+    """Die before a numbered step: the renaming of a file, a commit, or the copying of turns."""
+    steps, connect = itertools.count(), sqlite3.connect
+
+    def count_step(name: str, *_: object) -> None:
+        is_step = name.startswith(("os.rename", "COMMIT", "INSERT INTO turn "))
+        if is_step and next(steps) == last_step:
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    def connect_traced(path: str, **options: Any) -> Any:
+        db = connect(path, **options)
+        db.set_trace_callback(count_step)
+        return db
+
+    pytest.MonkeyPatch().setattr(sqlite3, "connect", connect_traced)
+    sys.addaudithook(count_step)
+    migration.migrate_home(home)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_kill_at_each_step_gives_the_same_home_and_backup(machines: Machines) -> None:
-    """FORMAT-2. Two peers suffice for a kill between their commits."""
-    home, original = machines.laptop.home, machines.laptop.base / "original"
-    for folder in home.glob("peers/*/"):
-        if not folder.name.startswith(("kay.", "scout.")):
-            shutil.rmtree(folder)
+def test_kill_at_each_step_gives_the_same_home_backup_and_report(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FORMAT-2. A host and one agent suffice for a kill between their commits."""
+    now_ms = SystemClock().wall_ms()
+    monkeypatch.setattr(SystemClock, "wall_ms", lambda self: now_ms)
+    home, original = machines.server.home, machines.server.base / "original"
+    for name in ("stock", "writer"):
+        shutil.rmtree(machines.server.get_peer_dir(name))
     shutil.copytree(home, original)
     migration.migrate_home(str(home))
     expected = read_files(home)
@@ -369,69 +374,21 @@ def test_kill_at_each_step_gives_the_same_home_and_backup(machines: Machines) ->
         assert list_outdated_peers(str(home))
         migration.migrate_home(str(home))
         assert read_files(home) == expected, step
-    assert step > 15
+    assert step > 12
 
 
 def test_private_backup_leads_back_to_the_release_and_forward_again(machines: Machines) -> None:
     server, old = machines.server, machines.old_server
-    server("send", "kay", "upgraded")
+    settle(server)
     old("inbox", code=1)
-    backup = server.get_peer_dir("core") / migration.BACKUP_FOLDER
-    assert not any(path.stat().st_mode & 0o077 for path in (backup, *backup.iterdir()))
     server("uninstall", "--yes")
-    shutil.copytree(backup, backup.parent, dirs_exist_ok=True)
-    (backup.parent / "home.db-wal").unlink(missing_ok=True)
-    old("member", "repair")
-    old("send", "kay", "back")
-    server("send", "kay", "forward")
-    machines.laptop("tick")
-    assert {"unread", "back", "forward"} <= set(list_texts(machines.laptop))
-
-
-def test_documents_of_a_replaced_steward_key_stay_in_effect(machines: Machines) -> None:
-    """AUTH-29. The recovery key of the release still signs a rotation and a reset."""
-    old, laptop = machines.old_laptop, machines.laptop
-    key = read_identity(str(laptop.get_peer_dir("pia"))).key
-    old("steward", "delegate", "lab", "--to", f"ann:{key}")
-    old("halt", "core")
-    old("resume", "core")
-    old("steward", "rotate", "--new-key")
-    old("steward", "offline", "stick")
-
-    def list_stewards_of_newcomer(name: str) -> set[str]:
-        newcomer = replace(laptop, base=laptop.base / name, env=laptop.env | ANY_PEER)
-        newcomer.base.mkdir()
-        request = newcomer("join", str(laptop.share), "--name", name, "--json").json
-        laptop("member", "admit", name, "--fingerprint", request["fingerprint"])
-        for cli in (machines.server, newcomer):
-            cli("tick")
-            summary = cli("network", "show", "--json").json
-            assert [goal["id"] for goal in summary["goals"]] == ["prices"]
-            assert {halt["scope"] for halt in summary["halts"]} == {"scout@lab"}
-        return {steward for grant in summary["grants"] for steward in grant["stewards"]}
-
-    assert "ann" in list_stewards_of_newcomer("first")
-    laptop("steward", "rotate", "--until", "365d", "--root-key", "stick")
-    assert "ann" not in list_stewards_of_newcomer("second")
-    reset = ("steward", "reset", "--root-key", "stick")
-    plan = laptop(*reset, code=6).stderr.split()[-1]
-    assert laptop(*reset, "--confirm", plan, "--json").json["unconfirmed_members"] == []
-    assert list_stewards_of_newcomer("third") == {"kay", "kay-root"}
-
-
-@pytest.mark.extensions("sessions")
-@pytest.mark.parametrize(("hourly", "daily"), [(0, 0), (2, 48), (60, 100)])
-def test_hourly_limit_on_wake_ups_still_bounds_a_day(
-    tmp_path: Path, hourly: int, daily: int
-) -> None:
-    text = f"[sessions]\nwakes_per_hour = {hourly}\nwakes_per_day = 100\n"
-    (tmp_path / "settings.toml").write_text(text)
-    converted = tomllib.loads(convert_settings(str(tmp_path)).text)
-    assert converted == {"sessions": {"wakes_per_day": daily}}
-
-
-def test_machine_without_a_bridge_is_told_of_links_and_lost_lessons(machines: Machines) -> None:
-    sql = "INSERT INTO lesson (task_row_id, attempt, text) VALUES (1, 1, 'Oil it.')"
-    query(machines.server.get_peer_dir("core"), sql)
-    [report] = migration.migrate_home(str(machines.server.home))
-    assert [word for word in ("endorsement", "lessons") if word not in report] == []
+    for backup in server.home.glob(f"peers/*/{migration.BACKUP_FOLDER}"):
+        assert not any(path.stat().st_mode & 0o077 for path in (backup, *backup.iterdir()))
+        shutil.copytree(backup, backup.parent, dirs_exist_ok=True)
+        (backup.parent / "home.db-wal").unlink(missing_ok=True)
+    for name in ("core", "clerk", "stock", "writer"):
+        old("member", "repair", "--as", name)
+    for cli, text in ((old, "back?"), (server, "forward?")):
+        cli("send", "clerk", text, "--kind", "question")
+        settle(cli)
+        assert f"got {text}" in list_texts(cli)

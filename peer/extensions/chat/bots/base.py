@@ -326,10 +326,14 @@ class Bot(ABC):
     def _write_menu(self, menu: Mapping[str, str]) -> None:
         """Replace the commands."""
 
+    def identify_event(self, number: int) -> str:
+        """Return the `Event.id` for the service's number of an event."""
+        return self._hash(str(number))
+
     def _build_event(self, number: int, position: tuple[int, int]) -> Event:
         """Return an empty event for the service's number, whose cursor holds a position."""
         scope = self._hash(f"paired {self.account.paired_at}")
-        return Event(self._hash(str(number)), f"{scope}:{position[0]}:{position[1]}")
+        return Event(self.identify_event(number), f"{scope}:{position[0]}:{position[1]}")
 
     def _parse_cursor(self, cursor: str) -> tuple[int, int] | None:
         """Return the position in a cursor, or None if it is not from this bot and pairing."""

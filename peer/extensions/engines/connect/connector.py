@@ -81,8 +81,6 @@ class Connector:
         servers: The file and the key under which the user defines MCP servers.
         entries: The entries to write, in order. The hook that enforces halts comes before the
             server, so that an interrupted connection never has tools without it.
-        old_plugin: The file and the key that show the plugin of version 0.4, and the commands
-            that remove it.
         notes: Caveats to show to the user after connecting.
         hook_switch: The file, the key and the value that turn off all of the program's hooks.
         check_manual_steps: Reports further steps that only the user can take. Its second argument
@@ -95,7 +93,6 @@ class Connector:
     directory: ConfigDirectory
     servers: tuple[str, str]
     entries: tuple[ConfigEntry, ...]
-    old_plugin: tuple[str, tuple[str, ...], str] | None = None
     notes: tuple[str, ...] = ()
     hook_switch: tuple[str, tuple[str, ...], bool] | None = None
     check_manual_steps: Callable[[Connector, bool], Findings] | None = None

@@ -156,8 +156,9 @@ def restore_directory(folder: str) -> None:
     record = Path(folder, _RECORD_FILE)
     if not record.exists():
         return
-    missing, dot_files, links, directory, baseline = json.loads(record.read_bytes())
-    if os.path.isdir(directory) and not os.path.islink(directory):
+    missing, dot_files, links, *rest = json.loads(record.read_bytes())
+    directory, baseline = rest or (next(iter(dot_files)), None)  # Version 0.5 recorded neither.
+    if baseline and os.path.isdir(directory) and not os.path.islink(directory):
         set_aside_new_files(folder, directory, Baseline(*baseline))
     # A program's own sandbox adds read-only placeholders, and may leave them behind too.
     for parent, earlier in dot_files.items():

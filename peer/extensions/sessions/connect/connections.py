@@ -17,7 +17,6 @@ from peer.extensions.engines.connect.config_files import (
     VariablesEntry,
 )
 from peer.extensions.engines.connect.config_io import (
-    ConfigFileError,
     read_config_file,
     read_setting,
 )
@@ -54,16 +53,8 @@ def find_connection(agent: Connector) -> Connection | None:
     """Return an agent program's connection, or None if it has none.
 
     Raises:
-        ConfigFileError: One of the program's files cannot be read or parsed, or it has the old
-            plugin, with which every hook would run twice.
+        ConfigFileError: One of the program's files cannot be read or parsed.
     """
-    if agent.old_plugin is not None:
-        file, keys, remedy = agent.old_plugin
-        if read_setting(agent.directory.resolve(file), keys):
-            raise ConfigFileError(
-                f"{agent.title} has the plugin of version 0.4",
-                f"{remedy}; then `peer connect {agent.name}` connects it again",
-            )
     for variables in _iterate_variables(agent):
         if isinstance(variables, dict) and isinstance(variables.get("PEER_AGENT"), str):
             return Connection(variables["PEER_AGENT"], str(variables.get("PEER_HOME", "")))

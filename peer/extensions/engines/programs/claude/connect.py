@@ -99,11 +99,5 @@ CONNECTOR = Connector(
         GeneratedFile("~/.claude/skills/peer/SKILL.md", build_skill),
         GeneratedFile("~/.claude/skills/peer/.claude-plugin/plugin.json", _build_manifest),
     ),
-    old_plugin=(
-        _SETTINGS,
-        ("enabledPlugins", "peer@soma"),
-        "run `claude plugin marketplace remove soma`, and in your own permission rules rename "
-        "mcp__plugin_peer_peer to mcp__peer",
-    ),
     hook_switch=(_SETTINGS, ("disableAllHooks",), True),
 )

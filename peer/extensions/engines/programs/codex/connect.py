@@ -138,11 +138,6 @@ CONNECTOR = Connector(
         RulesEntry(_CONFIG, ("mcp_servers", "peer"), _approve_tools),
         GeneratedFile("~/.codex/skills/peer/SKILL.md", build_skill),
     ),
-    old_plugin=(
-        _CONFIG,
-        ("plugins", "peer@soma"),
-        "run `codex plugin remove peer@soma` and `codex plugin marketplace remove soma`",
-    ),
     hook_switch=(_CONFIG, ("features", "hooks"), False),
     check_manual_steps=_check_trust,
 )

@@ -29,7 +29,6 @@ _SETTINGS = "~/.gemini/settings.json"
 _TIMEOUT_MS = HOOK_TIMEOUT_SECONDS * 1000
 # Gemini CLI expands `${NAME:-}` when it loads the entry. The braces are doubled for formatting.
 _FORWARDED = {name: "${{" + name + ":-}}" for name in CREDENTIAL_VARIABLES}
-_LINK_FILE = "~/.gemini/extensions/peer/.gemini-extension-install.json"
 
 
 def _build_policy(placeholders: Placeholders) -> str:
@@ -62,7 +61,6 @@ CONNECTOR = Connector(
         GeneratedFile("~/.gemini/policies/peer.toml", _build_policy),
         GeneratedFile("~/.gemini/skills/peer/SKILL.md", build_skill),
     ),
-    old_plugin=(_LINK_FILE, ("source",), "run `gemini extensions uninstall peer`"),
     notes=(
         "an idle Gemini CLI cannot be woken; messages arrive at the end of a turn",
         "Gemini CLI offers the tools only in folders that you have trusted",
