@@ -8,6 +8,7 @@ from contextlib import closing
 import click
 
 from peer.bus.health.crash_log import log_crash
+from peer.extensions.tasks.dispatch.idle_workers import wait_for_reuse
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
@@ -16,6 +17,7 @@ from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.environment import use_user_environment
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.processes.departure import begin_process_departure
+from peer.home.storage.paths import Identity, read_identity
 from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
@@ -23,7 +25,8 @@ from peer.interfaces.formatting import output
 
 
 @click.command(cls=PeerCommand, callers=("agent",), examples=["peer work", "peer work --as core"])
-def command(invocation: Invocation) -> None:
+@click.option("--idle-id", default=0, hidden=True)
+def command(invocation: Invocation, idle_id: int) -> None:
     """Run pending tasks until none is left.
 
     You rarely need this command: `peer do` and every tick start a worker automatically.
@@ -34,12 +37,19 @@ def command(invocation: Invocation) -> None:
     click.get_current_context().call_on_close(
         lambda: signal.signal(signal.SIGTERM, previous_handler)
     )
-    peer = open_peer(folder, identity)
-    with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
-        task_count = run_worker(peer, _make_account_runner)
+    task_count = _run_tasks(folder, identity)
+    while idle_id and wait_for_reuse(folder, idle_id):
+        task_count += _run_tasks(folder, read_identity(folder))
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )
+
+
+def _run_tasks(folder: str, identity: Identity) -> int:
+    """Open the peer with its current settings and keys, and run tasks until none is left."""
+    peer = open_peer(folder, identity)
+    with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
+        return run_worker(peer, _make_account_runner)
 
 
 def _make_account_runner(slot: int) -> TaskRunner:

@@ -1,7 +1,7 @@
 """Start a worker as a detached process that outlives its parent.
 
 This is attempted whenever a task is added and at the end of every tick, but only if there is work.
-A worker that finds no free slot or no task exits.
+A worker that finds no free slot or no task exits, unless the service reuses it (`idle_workers`).
 
 Workers also keep the machine from sleeping on idle. While all tasks are on other peers or delayed,
 one stays alive only for that, because a sleeping machine would not assign, check or retry anything.
@@ -9,11 +9,13 @@ one stays alive only for that, because a sleeping machine would not assign, chec
 
 from __future__ import annotations
 
+import glob
 import os
 import subprocess
 from contextlib import suppress
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.tasks.dispatch.idle_workers import MARKER_PREFIX, remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults
@@ -51,8 +53,8 @@ from soma_protocol.errors import HomeError
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.
-# A daemon may run for weeks, so it must reap its children.
-_started_workers: list[subprocess.Popen[bytes]] = []
+# A daemon may run for weeks, so it must reap its children. Each has its marker's path, or "".
+_started_workers: list[tuple[subprocess.Popen[bytes], str]] = []
 # The last worker that was started for a free slot, and the time, by the peer's directory and slot.
 _workers_by_slot: dict[tuple[str | None, int], tuple[subprocess.Popen[bytes], int]] = {}
 _MAX_START_MS = 5_000
@@ -61,6 +63,8 @@ _RETRY_INTERVAL_MS = HOUR_MS
 
 def start_worker(peer: LocalPeer) -> bool:
     """Start a worker if a task can start soon or needs the machine awake, or a job is due.
+
+    The service wakes one of its idle workers instead, if it has any.
 
     Returns:
         False if no worker is needed or the process cannot be created.
@@ -75,15 +79,32 @@ def start_worker(peer: LocalPeer) -> bool:
         with suppress(OSError):
             write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
         return False
-    _started_workers[:] = [worker for worker in _started_workers if worker.poll() is None]
+    _started_workers[:] = [entry for entry in _started_workers if entry[0].poll() is None]
     home = get_home_root(peer.folder)
-    options = ("--home", home, "--as", peer.address, "--network", peer.identity.share)
+    options = ["--home", home, "--as", peer.address, "--network", peer.identity.share]
+    marker = ""
+    if peer.is_resident:
+        if _wake_idle_worker(peer.folder):
+            return True
+        idle_id = int.from_bytes(peer.entropy.random_bytes(8))
+        marker = os.path.join(peer.folder, f"{MARKER_PREFIX}{idle_id}")
+        options += ["--idle-id", str(idle_id)]
     try:
         process = start_user_process(home, [*PEER_COMMAND, "work", *options], peer.folder)
     except OSError:
         return False  # The next tick tries again.
-    _started_workers.append(process)
+    _started_workers.append((process, marker))
     return True
+
+
+def _wake_idle_worker(folder: str) -> bool:
+    """Wake the oldest idle worker, so that surplus ones exit. Return False if none is idle."""
+    prefix = os.path.join(folder, MARKER_PREFIX)
+    markers = [marker for _, marker in _started_workers if marker.startswith(prefix)]
+    if not markers:
+        for leftover in glob.glob(f"{glob.escape(prefix)}*"):  # Killed workers leave these.
+            remove_marker(leftover)
+    return any(map(remove_marker, markers))
 
 
 def start_requested_worker(peer: LocalPeer) -> None:
@@ -108,7 +129,7 @@ def start_parallel_worker(peer: LocalPeer) -> None:
         worker, started_ms = _workers_by_slot.get((peer.folder, slot), (None, 0))
         is_starting = worker and worker.poll() is None and now_ms - started_ms < _MAX_START_MS
         if not is_starting and start_worker(peer):
-            _workers_by_slot[peer.folder, slot] = _started_workers[-1], now_ms
+            _workers_by_slot[peer.folder, slot] = _started_workers[-1][0], now_ms
         return
 
 
