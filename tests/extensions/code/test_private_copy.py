@@ -93,12 +93,25 @@ def test_hostile_content_is_saved_without_following_it(runs: Runs) -> None:
     runs.save()
     runs.restore(runs.check)
     copy = runs.check / "cache"
-    assert not any(
-        b"secret" in path.read_bytes() for path in runs.saved.rglob("*") if path.is_file()
-    )
+    assert b"secret" not in runs.saved.read_bytes()
     assert not (copy / "fifo").exists()
     assert stat.S_IMODE((copy / "setuid").stat().st_mode) == 0o755
     assert (copy / "locked/file").exists()
+
+
+def test_file_that_shrinks_while_it_is_saved_is_refused(
+    runs: Runs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise the content of the next file could forge an entry outside the copy."""
+    monkeypatch.setattr(private_copy, "CHUNK_BYTES", 2)
+
+    def shrink(path: str, _: os.stat_result, chunk: bytes) -> bytes:
+        if path.endswith("code"):
+            os.truncate(runs.setup / path, 3)
+        return chunk
+
+    with pytest.raises(CopyError):
+        save_files(str(runs.setup), ["cache"], str(runs.saved), shrink)
 
 
 def test_sparse_file_is_refused(runs: Runs) -> None:
@@ -130,10 +143,10 @@ def test_link_in_the_way_is_never_followed(runs: Runs) -> None:
     assert os.listdir(runs.outside) == ["secret"]
 
 
-@pytest.mark.parametrize("pattern", ["size", "files/cache/large"])
-def test_truncated_store_is_refused(runs: Runs, pattern: str) -> None:
+@pytest.mark.parametrize("lost_bytes", [1, 1 << 19])
+def test_truncated_store_is_refused(runs: Runs, lost_bytes: int) -> None:
     write(runs.setup / "cache/large", bytes(1 << 20))
     runs.save()
-    next(runs.saved.glob(pattern)).write_bytes(b"")
+    os.truncate(runs.saved, runs.saved.stat().st_size - lost_bytes)
     with pytest.raises(CopyError):
         runs.restore(runs.check)

@@ -132,7 +132,9 @@ class RepositoryAttempt(Attempt):
             state = worktree.load_state(self.folder)
             assert state is not None
             with self._confine_snapshot() as confine:
-                result = setup.run_setup(runner, queue, self.task, state.commit, confine)
+                result = setup.run_setup(
+                    runner, queue, self.task, state.commit, confine, base=state.base
+                )
         except CheckStoppedError:
             return interruption
         except CheckBlockedError as error:

@@ -175,6 +175,7 @@ class BatchCheck:
             log=log,
             should_stop=self._should_stop,
             repeat=repeat,
+            is_base=commit == self._stack[-1].head,
         )
 
     def _list_gaps(self, member: StackedResult, results: dict[_Run, CheckResult]) -> list[Omission]:

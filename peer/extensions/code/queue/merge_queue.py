@@ -343,7 +343,13 @@ class _Step:
 
     def _run_checks(self, queue: MergeQueue, commit: str, task: Task | None) -> checks.CheckResult:
         return checks.run_checks(
-            self._peer, queue, commit, task, log=self.log, should_stop=self.should_stop
+            self._peer,
+            queue,
+            commit,
+            task,
+            log=self.log,
+            should_stop=self.should_stop,
+            is_base=True,
         )
 
     def _run_baseline(self, queue: MergeQueue) -> None:

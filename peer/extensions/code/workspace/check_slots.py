@@ -24,6 +24,7 @@ from soma_protocol.records import record
 
 _CHECKS_DIR = "checks"  # In the identity's directory.
 _ID_FILE = "id"
+# A slot's path must be as long as that of a task's directory; see `saved_checkouts`.
 _SLOT_PREFIX = "peer-check-directory-"
 
 

@@ -133,6 +133,7 @@ def run_checks(
     log: Callable[[str], None] = lambda line: None,
     should_stop: Callable[[], bool] = lambda: False,
     repeat: bool = True,
+    is_base: bool = False,
 ) -> CheckResult:
     """Run setup and the checks on a commit. Must not be called inside a transaction.
 
@@ -145,6 +146,7 @@ def run_checks(
         log: Receives each line of output.
         should_stop: Polled several times a second.
         repeat: Whether to repeat a failure.
+        is_base: Whether agents start from this commit if it passes, and can use setup's files.
 
     Raises:
         CheckBlockedError: This machine's owner must provide a sandbox or approve access first.
@@ -180,7 +182,9 @@ def run_checks(
         with open_runner(peer, task, tasks, config, log, should_stop) as (opened, directory):
             runner = replace(opened, is_for_user=not (tasks or queue.submitter))
             require_access(runner, queue)
-            outcome = _run_in_checkout(runner, directory, queue, commit, commands, copies)
+            checkout = locate_checkout(directory, WORKSPACE)
+            target = SetupTarget(queue, checkout, commit, copies, is_base)
+            outcome = _run_in_checkout(runner, target, commands)
         if outcome.has_failed_check and not (is_baseline or outcome.limit):
             _store_result(failures[outcome.is_task_check], CheckResult())
         return outcome
@@ -319,19 +323,13 @@ def _select_confinement(
 
 
 def _run_in_checkout(
-    runner: CommandRunner,
-    parent: str,
-    queue: MergeQueue,
-    commit: str,
-    commands: tuple[str, str, str],
-    copies: Sequence[CopiedFile],
+    runner: CommandRunner, target: SetupTarget, commands: tuple[str, str, str]
 ) -> CheckResult:
     """Run setup, the repository's check and the task's check; each may be empty."""
-    peer = runner.peer
-    checkout = locate_checkout(parent, WORKSPACE)
-    create_checkout(peer, queue, open_mirror(peer, queue), commit, checkout)
+    peer, queue, checkout = runner.peer, target.queue, target.checkout
+    create_checkout(peer, queue, open_mirror(peer, queue), target.commit, checkout)
     try:
-        install_copies(copies, checkout.directory)
+        install_copies(target.copies, checkout.directory)
     except UsageError as error:
         return CheckResult(1, str(error), "copy", True, runner.sandbox_mode)
     positions = [0, *(position for position in (1, 2) if commands[position])]
@@ -346,7 +344,6 @@ def _run_in_checkout(
         else:
             counts[-1] += count_passed_tests(line)
 
-    target = SetupTarget(queue, checkout, commit, copies)
     end = run_with_setup(replace(runner, log=count_tests), target, steps, "share")
     result = _build_result(commands, positions[end.index], end, runner.sandbox_mode)
     return replace(result, tests_passed=max(counts))

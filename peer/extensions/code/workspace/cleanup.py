@@ -14,6 +14,7 @@ from contextlib import suppress
 from itertools import islice
 
 from peer.extensions.code.workspace.checkout import delete_checkout
+from peer.extensions.code.workspace.environments.saved_checkouts import delete_unneeded_checkouts
 from peer.extensions.code.workspace.setup import list_excluded_paths, locate_workspace
 from peer.extensions.code.workspace.worktree import (
     WorkspaceState,
@@ -44,7 +45,8 @@ _BLOCK_BYTES = 4096  # The least disk space that a file or directory takes.
 
 
 def release_workspaces(peer: LocalPeer) -> None:
-    """Delete the workspaces of finished tasks."""
+    """Delete the workspaces of finished tasks, and the saved checkouts that no task needs."""
+    delete_unneeded_checkouts(peer)
     for task in list_tasks_with_workspace(peer):
         if task.is_finished:
             _release_workspace(peer, task)

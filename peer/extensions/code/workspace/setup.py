@@ -24,8 +24,9 @@ from peer.extensions.code.workspace.environments.prepare import (
     SetupTarget,
     run_with_setup,
 )
+from peer.extensions.code.workspace.environments.saved_checkouts import SavedCheckout
 from peer.extensions.code.workspace.environments.store import hash_setup_inputs
-from peer.extensions.code.workspace.runner import CommandRunner
+from peer.extensions.code.workspace.runner import CommandRunner, StepResult
 from peer.extensions.tasks.git.command import Git, infer_object_format, join_paths, split_paths
 from peer.extensions.tasks.git.mirror import open_staging_repository
 from peer.extensions.tasks.git.objects import list_changes
@@ -56,7 +57,13 @@ def locate_workspace(task_folder: str) -> Checkout:
 
 
 def run_setup(
-    runner: CommandRunner, queue: MergeQueue, task: Task, commit: str, confine: Confine
+    runner: CommandRunner,
+    queue: MergeQueue,
+    task: Task,
+    commit: str,
+    confine: Confine,
+    *,
+    base: str,
 ) -> CheckResult:
     """Copy the ignored files into a task's workspace, and run the repository's setup in it.
 
@@ -66,6 +73,7 @@ def run_setup(
         task: The task, whose workspace exists.
         commit: The commit whose files it has.
         confine: Provides the sandbox for the process that lists those files.
+        base: The commit that is checked out. A copy from its check can stand in for setup.
 
     Raises:
         CheckBlockedError: This machine's owner must provide a sandbox or approve access first.
@@ -98,7 +106,12 @@ def run_setup(
         # An interrupted setup leaves its first listing behind, so that its files count as new.
         before = _read_entries(workspace, _LISTING) or _list_files(staging.git, workspace, prefix)
         _add_entries(workspace, _LISTING, before)
-        end = run_with_setup(runner, SetupTarget(queue, workspace, commit, copies), [], cache_use)
+        may_copy = cache_use == "share" and runner.sandbox_mode == "on"
+        if may_copy and SavedCheckout(runner, queue, base, workspace, copies).restore(commit):
+            end = StepResult(0, 0, "")
+        else:
+            target = SetupTarget(queue, workspace, commit, copies)
+            end = run_with_setup(runner, target, [], cache_use)
         _record_changes(runner, workspace, before, _list_files(staging.git, workspace, prefix))
     if end.status == 0:
         _add_entries(workspace, _INPUTS_HASH, [inputs_hash])

@@ -1,6 +1,6 @@
 """Locate and expire the data that setup and checks keep for each repository.
 
-That data is the download caches, the record of passed checks and another peer's copied files.
+That data is the download caches, saved checkouts, passed checks and another peer's copied files.
 A coordinator can claim any submitter and repository, so its own address is part of the key.
 """
 
@@ -18,6 +18,7 @@ from soma_protocol import DAY_MS
 
 ENVIRONMENTS = "environments"
 SECRET_ENVIRONMENTS = "environments-with-copies"  # Setup may have stored their content.
+CHECKOUTS = "checkouts"
 PASSES = "passes"
 COPIES = "copies"
 KEEP_UNUSED_MS = 30 * DAY_MS
@@ -36,6 +37,13 @@ def locate_repository_data(peer: LocalPeer, queue: MergeQueue, kind: str) -> str
     return os.path.join(peer.folder, _REPOSITORIES_DIR, name_repository(queue), kind)
 
 
+def list_repository_data(peer: LocalPeer, kind: str) -> list[str]:
+    """Return the paths in all repositories' directories for a kind of data."""
+    if peer.folder is None:
+        return []
+    return glob.glob(os.path.join(glob.escape(peer.folder), _REPOSITORIES_DIR, "*", kind, "*"))
+
+
 def prune_repository_data(peer: LocalPeer) -> None:
     """Delete the copied files of repositories without a queue, and their caches after 30 days."""
     if peer.folder is None:
@@ -46,6 +54,7 @@ def prune_repository_data(peer: LocalPeer) -> None:
         directory = os.path.join(parent, name)
         with suppress(OSError):  # The next call tries again.
             delete_tree(os.path.join(directory, COPIES))
+            delete_tree(os.path.join(directory, CHECKOUTS))
             delete_tree(os.path.join(directory, SECRET_ENVIRONMENTS))
             changed_s = max((entry.stat().st_mtime for entry in os.scandir(directory)), default=0)
             if peer.clock.wall_ms() - 1000 * changed_s > KEEP_UNUSED_MS:

@@ -55,7 +55,7 @@ def download(
 
 
 def list_caches(project: CheckedRepository) -> list[Path]:
-    return list(Path(project.peer.folder or "").glob("repositories/*/environments*/*/"))
+    return list(Path(project.peer.folder or "").glob("repositories/*/environments*/*"))
 
 
 def test_cache_outlasts_an_edit_but_no_change_to_the_inputs_of_setup(
@@ -93,7 +93,7 @@ def test_old_damaged_and_surplus_caches_are_deleted(
     project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(store, "MAX_CACHES", 1)
-    for spoil in (lambda path: os.utime(path, (0, 0)), lambda path: (path / "size").unlink()):
+    for spoil in (lambda path: os.utime(path, (0, 0)), lambda path: os.truncate(path, 9)):
         package = download(project)
         spoil(*list_caches(project))
         assert download(project) != package

@@ -1,1 +1,1 @@
-"""Running setup, and the cache of the packages that it downloads."""
+"""Running setup, the cache of its downloads, and the copies of its files for agents."""

@@ -1,12 +1,12 @@
 """Run setup in a checkout, with the downloads of an earlier setup, and then further commands.
 
-Setup is never replaced by a copy of its results, so anything that it installs, compiles or copies
-comes from the checkout's own files. Only the download caches of package managers are kept, as in
-CI. Without a sandbox, commands have the user's HOME and the caches in it.
+A check always runs setup, so anything that it installs, compiles or copies comes from the
+checkout's own files. It inherits only the download caches of package managers, as in CI. Without a
+sandbox, commands have the user's HOME and the caches in it.
 
 1. If a cache serves the commit, it is copied into the sandbox's HOME.
-2. Setup runs. If there was no cache, the shell then pauses while one is saved. No check or agent
-   has run by then.
+2. Setup runs. The shell then pauses while a missing cache is saved, and a copy of the checkout for
+   agents (`saved_checkouts`). No check or agent has run by then.
 3. The caller's steps follow in the same sandbox, so a server that setup starts is still running.
 """
 
@@ -17,6 +17,7 @@ from functools import partial
 from typing import Literal
 
 from peer.extensions.code.workspace.checkout import Checkout
+from peer.extensions.code.workspace.environments.saved_checkouts import SavedCheckout
 from peer.extensions.code.workspace.environments.store import DownloadCache
 from peer.extensions.code.workspace.home import prepare_additions
 from peer.extensions.code.workspace.runner import CommandRunner, Step, StepResult
@@ -38,12 +39,14 @@ class SetupTarget:
         checkout: The checkout.
         commit: The commit in the queue's mirror whose files it has.
         copies: The copied files that it has.
+        is_base: Whether it belongs to the check of a commit from which agents may start.
     """
 
     queue: MergeQueue
     checkout: Checkout
     commit: str
     copies: Sequence[CopiedFile]
+    is_base: bool = False
 
 
 def run_with_setup(
@@ -77,6 +80,12 @@ def run_with_setup(
         cache = DownloadCache(runner, target.queue, target.commit, target.copies)
         if not cache.restore(target.checkout) and cache_use == "share":
             setup.append(Step("", on_start=partial(cache.save, target.checkout)))
+        if target.is_base:
+            saved = SavedCheckout(
+                runner, target.queue, target.commit, target.checkout, target.copies
+            )
+            if saved.is_wanted():
+                setup = [Step(command, saved.record_start), Step("", saved.save), *setup[1:]]
     end = runner.run_steps(
         [*setup, *steps],
         target.checkout.directory,

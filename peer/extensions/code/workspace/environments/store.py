@@ -1,6 +1,6 @@
 """Keep the packages that a repository's setup has downloaded in the sandbox.
 
-A cache is a directory named `KEY-TREE`, after the result of `hash_setup_inputs` and the tree on
+A cache is an archive named `KEY-TREE`, after the result of `hash_setup_inputs` and the tree on
 which setup ran. It is published by one rename and never changes. It serves only commits that have
 that tree in their history, so nothing that a failed or rejected result has left reaches another
 one. Runs work on copies, so a cache can be deleted at any time.
@@ -41,22 +41,28 @@ MAX_HISTORY_COMMITS = 1_000
 def hash_setup_inputs(
     runner: CommandRunner, queue: MergeQueue, commit: str, copies: Sequence[CopiedFile]
 ) -> str:
-    """Return a hash of the setup command, a commit's manifests and lock files, and setup's rights.
-
-    The rights count because setup can leave anything that it may read in a cache.
-    """
-    config = queue.state.config
+    """Return a hash of setup's command and rights, and of a commit's manifests and lock files."""
     entries = split_paths(open_mirror(runner.peer, queue).git.run("ls-tree", "-r", "-z", commit))
     inputs = (
-        config.setup,
+        queue.state.config.setup,
         [entry for entry in entries if is_dependency_file(entry.partition("\t")[2])],
+        *list_setup_rights(runner, queue, copies),
+    )
+    return hashlib.sha256(ascii(inputs).encode()).hexdigest()[:32]
+
+
+def list_setup_rights(
+    runner: CommandRunner, queue: MergeQueue, copies: Sequence[CopiedFile]
+) -> tuple[object, ...]:
+    """Return setup's rights as part of a key, because its files can have anything it may read."""
+    config = queue.state.config
+    return (
         [(copy.name, copy.mode, hashlib.sha256(copy.content).hexdigest()) for copy in copies],
         (runner.sandbox_mode, runner.is_trusted, runner.peer.settings[WORK].read),
         [*config.hosts, *config.ports],
         # A pull request must not disclose anything about unpushed commits.
         bool(queue.state.pull_request),
     )
-    return hashlib.sha256(ascii(inputs).encode()).hexdigest()[:32]
 
 
 class DownloadCache:
@@ -92,14 +98,13 @@ class DownloadCache:
 
     def save(self, checkout: Checkout) -> None:
         """Store the downloads in a checkout's HOME. Nothing but setup may have run in it."""
-        # After a kill, this directory is deleted together with the checkout.
+        # After a kill, this file is deleted together with the checkout.
         staging = os.path.join(checkout.setup_directory, "staging")
         try:
-            make_private_folder(staging)
+            make_private_folder(checkout.setup_directory)
             make_private_folder(self._directory)
             save_files(checkout.home, CACHE_DIRECTORIES, staging)
-            with suppress(OSError):  # Another run may have been faster.
-                os.rename(staging, os.path.join(self._directory, self._names[0]))
+            os.rename(staging, os.path.join(self._directory, self._names[0]))
         except (CopyError, OSError) as error:
             self._runner.log(f"--- the downloads are not kept: {error}")
         finally:
