@@ -96,7 +96,7 @@ class Shop:
             yield
 
     def move(
-        self, to: Machine | None = None, *, living: Machine | None = None, code: int = 0
+        self, to: Machine | None = None, *options: str, living: Machine | None = None, code: int = 0
     ) -> Any:
         """Move the agent, by default to the laptop. Only the machine `living` ticks meanwhile."""
         to = to or self.laptop
@@ -104,7 +104,8 @@ class Shop:
         with self._monkeypatch.context() as patch:
             patch.setattr(f"{module}._estimate_reply_ms", lambda *_: 20_000 if living else 0)
             patch.setattr(f"{module}.sleep_ms", lambda _: living and living("tick"))
-            result = to.run(["agent", "move", "books", str(to.base / "books"), "--yes", "--json"])
+            directory = str(to.base / "books")
+            result = to.run(["agent", "move", "books", directory, "--yes", "--json", *options])
         assert result.exit_code == code, result
         return None if code else result.json
 

@@ -191,7 +191,7 @@ class RootGroup(click.Group):
             names = (*_FIRST_COMMANDS, *list_commands_with("common"), *_LAST_COMMANDS)
             formatter.write_dl([(name, _get_summaries()[name]) for name in names])
         with formatter.section("More"):
-            summary = "List all commands: halt, uninstall and the rest"
+            summary = "List all: run, config, halt, uninstall and more"
             formatter.write_dl(
                 [
                     ("peer help --all", summary),

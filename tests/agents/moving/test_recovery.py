@@ -72,3 +72,27 @@ def test_doctor_accepts_the_files_of_snapshots_and_copies(shop: Shop) -> None:
         assert stores
         report = machine.run(["doctor", "--json"]).stdout
         assert str(stores[0].parent) not in report
+
+
+def test_agent_outlives_the_stewards_machine_with_a_backup_of_its_key(
+    shop: Shop, tmp_path: Path
+) -> None:
+    laptop, server = shop.laptop, shop.server
+    shop.move(living=server)
+    shop.ask("Before.")
+    take_turns(laptop)
+    shop.sync()
+    passphrase = tmp_path / "passphrase"
+    passphrase.touch(0o600)
+    passphrase.write_text("correct horse battery staple")
+    unlock = ("--passphrase-file", str(passphrase))
+    laptop("steward", "protect", "--new-passphrase-file", str(passphrase))
+    laptop("steward", "backup", str(tmp_path / "usb"), *unlock)
+    shutil.rmtree(laptop.home)
+
+    server("steward", "restore", str(tmp_path / "usb"))
+    assert shop.move(server, *unlock)["admitted"]
+
+    server("send", "books", "After.", "--kind", "question")
+    assert list_served(server) == ["After."]
+    assert len(server("agent", "log", "books", "--json").json) == 2
