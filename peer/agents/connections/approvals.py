@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
+from peer.agents.connections.paths import list_repeated_fields
 from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.connections.states import (
     find_withdrawal_reason,
@@ -154,7 +155,10 @@ def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appro
     if call.is_in_doubt:
         note = f"it may have taken effect; check in {call.connection}, and deny this if it has"
         return replace(request, notes=(note,))
-    return replace(request, notes=(call.reason,) if call.reason else ())
+    notes = [call.reason] if call.reason else []
+    if names := one_line(", ".join(list_repeated_fields(call.call)), 80):
+        notes.append(f"it sets these fields MORE THAN ONCE, and any value may count: {names}")
+    return replace(request, notes=tuple(notes))
 
 
 def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:

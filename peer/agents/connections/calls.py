@@ -28,7 +28,7 @@ from peer.agents.connections.http import HttpTransport
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import find_connection, hash_connection, is_permitted
 from peer.agents.connections.results import CallResult
-from peer.agents.connections.secrets import mask_secrets
+from peer.agents.connections.secrets import mask_formats, mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
     MAX_JOURNAL_CHARS,
@@ -59,7 +59,6 @@ from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.turns.succession import MAY_BE_MADE, is_in_doubt
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets import SecretDetector
 from peer.home.text import truncate
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
@@ -408,7 +407,7 @@ class ConnectionClient:
         )
 
     def _mask(self, text: str) -> str:
-        masked = SecretDetector().mask(mask_secrets(self._agent, text))
+        masked = mask_formats(mask_secrets(self._agent, text))
         return masked.encode(errors="replace").decode()
 
     def _mask_values(self, value: Any) -> Any:

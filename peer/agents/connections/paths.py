@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import unicodedata
+from collections import Counter
 from contextlib import suppress
 from urllib.parse import quote, unquote, unquote_plus, urlsplit
 
@@ -98,3 +99,16 @@ def split_query(query: str) -> list[tuple[str, str]]:
     """Return the decoded name and value of each parameter, as the most lenient server reads it."""
     parameters = (part.partition("=") for part in re.split("[&;]", query) if part)
     return [(unquote_plus(name), unquote_plus(value)) for name, _, value in parameters]
+
+
+def list_repeated_fields(call: Call) -> list[str]:
+    """Return the names that a call sets more than once, in any encoding, except those of lists."""
+    objects: list[list[tuple[str, object]]] = []
+    try:
+        json.loads(call.data, object_pairs_hook=objects.append)
+    except (ValueError, RecursionError):
+        objects = [[(name, value) for name, value in split_query(call.data) if value]]
+    *inner, outer = objects or [[]]
+    groups = [*inner, [*outer, *split_query(call.path.partition("?")[2])]]
+    counts = [Counter(name for name, _ in group) for group in groups]
+    return sorted({name for each in counts for name in each if each[name] > 1 and "[]" not in name})

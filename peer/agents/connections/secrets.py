@@ -20,12 +20,14 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from html.entities import html5
+from itertools import pairwise
 from urllib.parse import quote
 
 from peer.agents.connections.transport import NotSentError
 from peer.agents.definition.config import SECRET_REFERENCE
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import CONNECTION_SECRET_PREFIX, load_connection_secrets
+from peer.home.secret_formats import locate_formats
 from peer.home.secrets import MIN_DISTINCT_CHARS, MIN_VALUE_CHARS, mask_spans
 from peer.home.storage.paths import write_private
 
@@ -33,6 +35,8 @@ _MAX_CHARS_PER_BYTE = 12  # No encoding that is recognised, and that services us
 _LINE_BREAK = r"(?:\r?\n|(?:\\+r)?\\+n)"
 _WRAPPED_BLOCK = rf"(?<![A-Za-z0-9+/])(?:[A-Za-z0-9+/]{{60,76}}{_LINE_BREAK})+[A-Za-z0-9+/=]*"
 _RANDOM_WORD = r"(?=[A-Za-z]*[0-9])[A-Za-z0-9]{16,}"
+_KEY_MARKER = "PRIVATE KEY"
+_JSON_STRING = r'(?P<colon>:\s*)?"[^"\\]*(?:\\.[^"\\]*)*"'
 _SYNONYMS = {"+": "+- ", "/": "/_", " ": " +"}  # In the base64 of URLs, and in forms.
 
 
@@ -109,6 +113,31 @@ def mask_secrets(agent: LocalPeer, text: str, *, is_cut: bool = False) -> str:
     if is_cut and values:
         return text[: -_MAX_CHARS_PER_BYTE * max(len(value.encode()) or 1 for value in values)]
     return text
+
+
+def mask_formats(text: str) -> str:
+    """Mask the well-known kinds of credential in a reply, and keep its JSON readable.
+
+    A customer can choose a name that looks like the start of a key. In JSON, a key therefore ends
+    with its field, and no mask splits an escape sequence.
+    """
+    if not any(locate_formats(text)):
+        return text
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError):
+        return mask_spans(text, locate_formats(text))
+    values = (match for match in re.finditer(_JSON_STRING, text) if match["colon"])
+    cuts = [value.end() - 1 for value in values if _KEY_MARKER in value[0]]
+    return "".join(_mask_json(text[start:end]) for start, end in pairwise([0, *cuts, len(text)]))
+
+
+def _mask_json(text: str) -> str:
+    spans = list(locate_formats(text))
+    edges = {edge for _, start, end in spans for edge in (start, end)}
+    escapes = (match.span() for match in re.finditer(r"\\(?:u....|.)", text))
+    spans += (("", start, end) for start, end in escapes if edges & {*range(start + 1, end)})
+    return mask_spans(text, spans)
 
 
 def _locate(value: str, text: str) -> Iterator[tuple[int, int]]:

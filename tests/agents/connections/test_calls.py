@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -532,3 +533,42 @@ def test_search_finds_the_latest_result_of_a_held_call(open_shop: OpenShop) -> N
     assert search() == [False]
     shop.decide()
     assert search() == [True]
+
+
+@pytest.mark.parametrize(
+    ("path", "data", "is_noted"),
+    [
+        ("/refunds", "amount=5&note=a%20b&%61mount=5000", True),
+        ("/refunds?amount=5000", '{"amount": 5}', True),
+        ("/refunds", r'{"refund": {"amount": 5, "\u0061mount": 5000}}', True),
+        ("/refunds", "amount[]=5&amount[]=6", False),
+        ("/refunds", '[{"amount": 5}, {"amount": 6}]', False),
+    ],
+)
+def test_request_names_a_field_that_its_call_sets_twice(
+    open_shop: OpenShop, path: str, data: str, is_noted: bool
+) -> None:
+    shop = open_shop(lambda turn: turn.call("shop", "POST", path, data=data))
+    shop.team.run(2)
+    [request] = shop.list_pending()
+    assert any("amount" in note for note in request.notes) == is_noted
+
+
+def test_start_of_a_key_in_one_field_hides_no_other_field(
+    open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A customer can choose such a name."""
+    begin, end = (f"-----{word} PRIVATE KEY-----\n" for word in ("BEGIN", "END"))
+    line = "Zq7Xw3" * 8
+    charges: list[object] = [
+        {"name": f'{begin}{line}"}}\\'},
+        {"amount": 5},
+        {"lines": [begin + line, line, end]},
+    ]
+    charges.append({"name": f'password={line}"', "note": f"\npm_{line}"})
+    shop = open_shop(lambda turn: turn.call("shop", "GET", "/charges"))
+    monkeypatch.setattr(shop, "send", lambda *_: Reply(json.dumps(charges), status=200))
+    shop.team.run(2)
+    [answer] = shop.list_answers()
+    assert line not in answer
+    assert json.loads(answer)[:2] == [{"name": "[secret]"}, {"amount": 5}]
