@@ -149,7 +149,7 @@ class StepReporter:
 
     def _mask_draft(self) -> str | None:
         """Return the shown part of the draft, without an ending that may become a secret."""
-        text = self.draft
+        text = self.draft.encode(errors="replace").decode()
         end = min(detector.find_unfinished_start(text) for detector in self._detectors)
         spans = [span for each in self._detectors for span in each.locate(text) if span[1] < end]
         return mask_spans(text[:end], spans).rstrip()[-MAX_STEP_CHARS:] or None

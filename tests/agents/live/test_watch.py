@@ -174,3 +174,12 @@ def test_other_machine_sees_the_output_and_calls_of_a_running_command(shop: Shop
             wait_until(lambda: has_step("over"))
             wait_until(lambda: watch.poll().turn is None)
     assert steps[0] == (1, "output", "begun")
+
+
+def test_draft_with_half_of_a_character_does_not_end_the_turn(shop: Shop) -> None:
+    """LIVE-3."""
+    with AgentWatch(shop.host, "clerk") as watch:
+        reporter = begin_turn(shop)
+        reporter.draft = "Thanks \ud83d"
+        report(shop, reporter)
+        assert watch.poll().draft.startswith("Thanks")
