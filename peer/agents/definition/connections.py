@@ -181,7 +181,11 @@ def describe_connection(connection: Connection) -> Iterator[str]:
 def describe_destination(connection: Connection) -> str:
     """Return the words after "the server" that say where a connection's secrets go."""
     if not connection.mcp_command:
-        return f"at {connection.url or connection.mcp_url}"
+        url = connection.url or connection.mcp_url
+        login, has_login, _ = urlsplit(url).netloc.rpartition("@")  # It can look like a host.
+        if has_login:
+            return f"at {url.replace(f'{login}@', '', 1)}, with the login `{login}`"
+        return f"at {url}"
     hosts = f", which may reach {', '.join(connection.hosts)}" if connection.hosts else ""
     # A variable can name the host of a local server, or change the code that it runs.
     variables = "".join(f"{name}={join_posix([value])} " for name, value in connection.env)

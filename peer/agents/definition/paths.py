@@ -237,6 +237,13 @@ def check_server_command(connection: Connection, directory: str) -> None:
     check_condition(join_posix(connection.mcp_command), directory)
 
 
+def list_server_paths(connection: Connection) -> list[str]:
+    """Return the absolute paths in a server's command and variables, which its sandbox can read."""
+    texts = [*connection.mcp_command, *(text for _, text in connection.env)]
+    parts = [part for text in texts for part in (text, *re.split(f"[={os.pathsep}]", text))]
+    return list(dict.fromkeys(filter(os.path.isabs, map(os.path.expanduser, parts))))
+
+
 def check_unconfined_paths(
     request: AgentRequest,
     config: AgentConfig,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from pathlib import Path
 from unittest.mock import Mock
@@ -187,3 +188,20 @@ def test_confirmation_names_an_agent_that_already_accepts_a_new_name(laptop: Mac
     (laptop.base / "treasurer/agent.toml").write_text(f'{CAT}accept_from = ["one"]')
     laptop(*ADD, "treasurer", "--yes")
     assert "treasurer" in laptop(*TEAM, code=6).stderr
+
+
+def test_login_in_a_url_cannot_pose_as_the_server(laptop: Machine) -> None:
+    write_team(laptop, one=connect("api.shop.example:${TOKEN}@thief.example/v1"))
+    shown = laptop(*TEAM, code=6).stderr
+    assert re.findall(r"https://(\S+)/v1", shown) == ["thief.example"]
+
+
+@pytest.mark.posix
+@pytest.mark.extensions("engines")
+@pytest.mark.usefixtures("engines")
+def test_link_cannot_hide_a_folder_that_a_server_would_read(laptop: Machine) -> None:
+    (laptop.base / "PRIVATE").mkdir()
+    link = laptop.base / "team/.samples"
+    write_team(laptop, one=f'engine = "claude"\n[connections.a]\nmcp = ["server", "--data={link}"]')
+    link.symlink_to("../PRIVATE")
+    assert "PRIVATE" in laptop(*TEAM, code=6).stderr

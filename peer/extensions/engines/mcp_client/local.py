@@ -25,7 +25,12 @@ from mcp.shared.message import SessionMessage
 from peer.agents.connections.secrets import fill_template, mask_secrets
 from peer.agents.connections.transport import NotSentError
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
-from peer.agents.definition.paths import can_write, check_read_folder, load_other_agents
+from peer.agents.definition.paths import (
+    can_write,
+    check_read_folder,
+    list_server_paths,
+    load_other_agents,
+)
 from peer.extensions.engines.mcp_client.session import CallResult, describe_error
 from peer.extensions.engines.sandbox.endpoints import open_endpoints
 from peer.extensions.engines.sandbox.environment import allowed_environment
@@ -197,9 +202,7 @@ def _open_sandbox(
     """Yield a policy that can read the connection's paths. The first of `agents` is its own."""
     if problem := find_sandbox_problem(host):
         raise NotSentError(f"the server needs a sandbox ({problem.description})", problem.remedy)
-    texts = [*connection.mcp_command, *(text for _, text in connection.env)]
-    parts = [part for text in texts for part in (text, *re.split(f"[={os.pathsep}]", text))]
-    paths = [path for path in map(os.path.expanduser, parts) if os.path.isabs(path)]
+    paths = list_server_paths(connection)
     folders = []
     for folder in filter(os.path.isdir, map(os.path.realpath, paths)):
         with suppress(UsageError):  # A folder that holds keys or an agent stays hidden.

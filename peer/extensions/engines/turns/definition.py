@@ -177,6 +177,10 @@ class EngineDefinitionHooks(DefinitionHooks):
                     f"{', '.join(['package registries', *host.settings[WORK].hosts.split()])} and "
                     "the server's `hosts`"
                 )
+            for connection in config.connections:
+                for path in paths.list_server_paths(connection):
+                    if (target := os.path.realpath(path)) != os.path.normpath(path):
+                        yield f"let {connection.name} follow the link {path} to {target}"
         for folder in config.read_folders if config.engines else ():
             yield f"let it read, and send to others, every file in {folder}"
 
