@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
-from peer import Turn
+from peer import CallError, Turn
 from peer.agents.connections import absence
 from peer.agents.connections.calls import open_transport, send_approved_calls
 from peer.agents.replication.send import send_copies
 from peer.agents.runner.lifecycle import begin_turn
+from peer.agents.snapshots import tracking
 from peer.home.clock import SystemClock
 from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
@@ -241,3 +243,41 @@ def test_agent_cannot_drop_its_instructions_from_a_move_unnoticed(shop: Shop) ->
     shown = shop.laptop("agent", "move", "books", "books", "--yes")
     assert not (shop.laptop.base / "books/AGENTS.md").exists()
     assert "AGENTS.md" in shown.stdout + shown.stderr
+
+
+def test_approval_on_both_machines_of_a_move_makes_one_call(shop: Shop) -> None:
+    """HOSTED-12."""
+    shop.ask("Cancel.")
+    take_turns(shop.server, cancel_order)
+    [request] = shop.server("approve", "--json").json
+    shop.move(living=shop.server)
+    shop.server.run(["approve", request["id"]])
+    send_calls(shop)
+    assert shop.requests == []
+    shop.laptop("approve", request["id"])
+    with shop.laptop.open("books") as agent:
+        send_approved_calls(agent, lambda connection: open_transport(agent, agent, connection))
+    assert len(shop.requests) == 1
+
+
+def test_handover_lets_waiting_work_call_unasked_and_an_undo_does_not_repeat_that(
+    shop: Shop,
+) -> None:
+    """HOSTED-13, CALL-3."""
+
+    def work(turn: Turn) -> str:
+        agent, directory = turn.peer.local, shop.laptop.base / "books"
+        tracking.begin_tracking(agent, homes.list_turns(agent)[-1].id, str(directory))
+        (directory / "NOTES.md").write_text(refund(turn))
+        tracking.finish_tracking(agent)
+        with suppress(CallError):
+            cancel_order(turn)
+        return "Done."
+
+    shop.ask("Refund.")
+    shop.move(living=shop.server)
+    take_turns(shop.laptop, work)
+    shop.laptop("agent", "undo", "books", "--yes")
+    [request] = shop.laptop("approve", "--json").json
+    shop.laptop("approve", request["id"], "--deny")
+    assert len(take_turns(shop.laptop, work)) == len(shop.requests) == 1
