@@ -17,6 +17,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.store import HEARTBEAT, TurnStore
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.agent_facts import list_rights
+from peer.home.agent_programs import list_named_programs
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, describe_schedule
@@ -93,7 +94,7 @@ def _list_changes(agent: LocalPeer, old: dict[str, Any]) -> Iterator[str]:
         )
     if agent.home[TurnStore].get_running_turn():
         yield "a turn was interrupted. If it is repeated, so are its commands."
-    if config.command:
+    if config.command and not list_named_programs(config.command):
         yield "`@` and `$` in the briefing are no longer escaped. Run a model with --engine."
     if not config.engines:
         yield "the causes `schedule` and `follow_up` are now `routine`."
