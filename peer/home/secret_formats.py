@@ -168,7 +168,7 @@ def locate_formats(
     text: str, formats: Sequence[_Format] = _FORMATS
 ) -> Iterator[tuple[str, int, int]]:
     """Yield the description, start and end of each credential. They may overlap."""
-    if not _contains_marker(text):
+    if formats is _FORMATS and not _contains_marker(text):
         return
     for description, markers, pattern in formats:
         if not any(map(text.__contains__, markers)):

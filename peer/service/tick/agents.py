@@ -61,7 +61,9 @@ def tick_agents(
         agents.sort(key=lambda entry: entry[1].home.state.get(state_keys.LAST_TICK_AT))
         for position, (folder, agent) in enumerate(agents):
             with _report_error(report):
-                if position < max_idle_ticks or _has_work(agent, host):
+                with agent.home.db.pin_data_version(), host.home.db.pin_data_version():
+                    is_due = position < max_idle_ticks or _has_work(agent, host)
+                if is_due:
                     agent.next_tick_ms = stretch_interval_ms(host.next_tick_ms, len(agents))
                     report.linked[folder] = run_monitored_tick(agent)
                     if report.linked[folder].state == "paused":  # It may have learned of a move.
