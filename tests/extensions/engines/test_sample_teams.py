@@ -58,7 +58,8 @@ def take_turn(laptop: Machine, name: str, function: TurnFunction) -> str | None:
 
 def load_script(path: str) -> dict[str, Any]:
     """Return the global variables of a shipped agent."""
-    return runpy.run_path(str(TEAMS / path / "agent.py"))["turn"].__globals__
+    variables: dict[str, Any] = runpy.run_path(str(TEAMS / path / "agent.py"))["turn"].__globals__
+    return variables
 
 
 def read_mail(machine: PeerCli, sender: str) -> list[str]:
@@ -97,7 +98,7 @@ def test_shop_reports_and_refunds_only_after_approval(tmp_path: Path) -> None:
 def test_books_adds_up_all_pages_and_sends_the_clerk_a_spreadsheet(laptop: Machine) -> None:
     shop = copy_team("shop", laptop.base)
     books = load_script("shop/books")["turn"]
-    rows = []
+    rows: list[dict[str, str]] = []
 
     def read_spreadsheet(turn: Turn) -> None:
         [path] = turn.messages[0].attachments

@@ -11,6 +11,7 @@ import pytest
 
 from peer.agents.connections.secrets import load_secret
 from peer.interfaces.installation import agents as installation
+from peer.membership.stewards.admission import admit_peer
 from soma_protocol.errors import ShareFullError
 from tests.support.agent_machines import ADD, Machine, create_laptop
 
@@ -119,7 +120,6 @@ def test_edit_during_the_confirmation_adds_no_agent(laptop: Machine, confirm: Mo
 def test_repeat_completes_an_interrupted_team(laptop: Machine) -> None:
     """HOSTED-160."""
     write_team(laptop, one=CAT, two=CAT, zero=CAT)
-    admit_peer = installation.admit_peer
 
     def admit_first(signing, name, *args, **options):
         if name != "one":
