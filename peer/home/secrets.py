@@ -32,12 +32,13 @@ from typing import TYPE_CHECKING
 from peer.home import keys
 from peer.home.agent_access import list_identity_folders
 from peer.home.agent_facts import find_host_folder, get_agent_directory
+from peer.home.clock import SystemClock
 from peer.home.extension_points import list_hooks
-from peer.home.file_search import ListingCache, search_files
 from peer.home.repository import list_working_trees, query_git
 from peer.home.secret_files import list_stored_tokens, load_connection_secrets
 from peer.home.secret_formats import OWN_FORMAT, locate_formats
 from peer.home.storage.paths import get_home_root
+from peer.platform.file_search import ListingCache, search_files
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, UsageError
 
@@ -375,7 +376,8 @@ def mask_spans(text: str, spans: Iterable[tuple[str, int, int]]) -> str:
 def _search_directory(root: str, limit: int, cache_folder: str | None = None) -> Sequence[str]:
     """Return the environment files in up to `limit` directories of a tree, nearest first."""
     rules = repr((_ENVIRONMENT_FILE, _FILE_NAME_PARTS, _SKIPPED_DIRECTORIES))
-    cache = ListingCache(cache_folder, root, rules) if cache_folder else None
+    now_ms = SystemClock().wall_ms()  # The times of files do not follow a simulated clock.
+    cache = ListingCache(cache_folder, root, rules, now_ms) if cache_folder else None
     paths = search_files(root, _select_environment_files, _SKIPPED_DIRECTORIES, limit, cache)
     return paths[:_MAX_FILES]
 

@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.home import file_search
 from peer.home.keys import list_key_material
 from peer.home.secrets import SecretDetector
+from peer.platform import file_search
 from soma_protocol.canonical import encode_base64
 from tests.support.network import send_note
 from tests.support.peer_cli import make_network
@@ -121,15 +121,15 @@ def test_repeated_search_lists_only_changed_directories_and_misses_nothing(
     assert (f"{shop}/apps/9/" in listed) == (change == "damaged")
 
 
-@pytest.mark.parametrize(("device", "age_s"), [(1, -60), (2, 60)], ids=["recent", "unknown disk"])
+@pytest.mark.parametrize(("device", "age_s"), [(1, 1), (2, 60)], ids=["recent", "unknown disk"])
 def test_search_does_not_rely_on_a_change_time_that_may_stay_the_same(
     shop: Path, monkeypatch: pytest.MonkeyPatch, device: int, age_s: int
 ) -> None:
-    stamp = [device, 1, shop.stat().st_mtime_ns - age_s * 10**9]
+    stamp = [device, 1, (100 - age_s) * 10**9]
     monkeypatch.setattr(file_search, "_read_stamp", lambda _: stamp)
     monkeypatch.setattr(file_search, "_MIN_NEW_LISTINGS", 1)
     monkeypatch.setattr(file_search, "list_devices_with_change_times", lambda: {1})
-    cache = file_search.ListingCache(str(shop.parent), str(shop), "")
+    cache = file_search.ListingCache(str(shop.parent), str(shop), "", now_ms=100_000)
     assert not file_search.search_files(str(shop), list, [".git"], 9, cache)
     (shop / ".env").touch()
     assert file_search.search_files(str(shop), list, [".git"], 9, cache) == [str(shop / ".env")]

@@ -22,7 +22,6 @@ from functools import partial
 
 import orjson
 
-from peer.home.clock import SystemClock
 from peer.platform.disks import list_devices_with_change_times
 
 _MIN_AGE_MS = 2_000  # The coarsest of these file systems stores whole seconds.
@@ -36,14 +35,16 @@ _Listing = tuple[list[int], list[str], list[str]]
 class ListingCache:
     """The saved listings of one tree."""
 
-    def __init__(self, folder: str, root: str, rules: str) -> None:
+    def __init__(self, folder: str, root: str, rules: str, now_ms: int) -> None:
         """Select the file.
 
         Args:
             folder: A private directory.
             root: The top of the tree.
             rules: A text that changes whenever the search selects or skips other names.
+            now_ms: The system's Unix time before the search.
         """
+        self.settled_ns = (now_ms - _MIN_AGE_MS) * 1_000_000
         self._seed = zlib.crc32(ascii((root, rules)).encode())
         self._path = os.path.join(folder, f"listings-{self._seed % _CACHE_FILES}.cache")
 
@@ -83,7 +84,7 @@ def search_files(
     """
     devices = list_devices_with_change_times() if cache else set()
     saved = cache.load() if cache and devices else {}
-    settled_ns = (SystemClock().wall_ms() - _MIN_AGE_MS) * 1_000_000
+    settled_ns = cache.settled_ns if cache else 0
     added: dict[str, _Listing] = {}
     paths: list[str] = []
     directories = [os.path.join(root, "")]
