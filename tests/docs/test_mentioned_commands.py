@@ -58,7 +58,7 @@ def find_unknown_word(line: str) -> str | None:
     while isinstance(command, click.Group) and words:
         if not re.match("[a-z-]", words[0]):
             return None  # The subcommand is a placeholder.
-        default = vars(command).get("_default")
+        default = vars(command).get("default")
         context = click.Context(command)
         if words[0] in command.list_commands(context):
             command = command.get_command(context, words.pop(0))
