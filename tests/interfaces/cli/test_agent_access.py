@@ -38,7 +38,7 @@ def parse(args: list[str]) -> list[click.Context]:
         if not args and group.callback:
             break
         # A group without a callback runs its default subcommand.
-        name, command, args = group.resolve_command(parent, args or [vars(group)["_default"]])
+        name, command, args = group.resolve_command(parent, args or [vars(group)["default"]])
         assert command is not None
         contexts.append(command.make_context(name, args, parent, resilient_parsing=True))
     return contexts
