@@ -11,6 +11,7 @@ from peer.agents.connections.results import format_failure
 from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.journal.store import JournalStore
+from peer.agents.turns.outcomes import continue_requests
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.home import lock
@@ -66,6 +67,7 @@ def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
         for cause in home[TurnStore].list_causes("awaited"):
             if cause.subject == call.get_subject(cause.journal_id or 0):
                 apply_event(agent, cause, "arrive")
+                continue_requests(agent)  # The service ticks only for a pending request.
     return call
 
 

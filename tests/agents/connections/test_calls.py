@@ -23,7 +23,7 @@ from peer.agents.connections.permissions import list_lasting_approvals, matches_
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
 from peer.agents.definition.config import Connection
-from peer.agents.runner.launcher import START_TIMEOUT_MS
+from peer.agents.runner.launcher import START_TIMEOUT_MS, is_tick_needed
 from peer.agents.runner.lifecycle import cancel_turn
 from peer.agents.status import explain_agent, list_agents
 from peer.agents.turn import TurnFunction
@@ -200,6 +200,7 @@ def test_denial_continues_the_turn_and_is_not_asked_again(open_shop: OpenShop) -
     shop = open_shop(report)
     shop.team.run(2)
     shop.decide(approve=False, reason="too late")
+    assert is_tick_needed(shop.team["clerk"])  # The service does not wait for its schedule.
     shop.team.run(3)
     assert (shop.calls, shop.list_pending(), shop.list_answers()) == ([], [], ["denied True"])
     shop.team.api().send("clerk", "What has happened?")
