@@ -35,10 +35,12 @@ from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.omissions import list_omissions
 from peer.bus.delivery.spending import list_remote_usage
+from peer.bus.health.liveness import is_stale
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
+from peer.home.clock import read_clock
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.secret_files import load_connection_secrets
@@ -64,7 +66,8 @@ class AgentSummary(JsonModel):
     Attributes:
         machine: The name of the peer that hosts it.
         is_local: Whether that is this machine.
-        state: `idle`, `busy`, `paused`, `halted`, `joining`, `offline` or `damaged`.
+        state: `idle`, `busy`, `paused`, `halted`, `joining`, `offline` or `damaged`. It is
+            `unknown` while the heartbeat is old, but this machine may just have slept.
         reason: Why it takes no turns, or "".
         last_turn_at: The start of its latest turn, or None.
         daily_cost: The cost of its last 24 hours.
@@ -234,6 +237,8 @@ def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Itera
                 is_outdated = (status.last_turn_at or 0) < peer.clock.wall_ms() - DAY_MS
                 daily_cost = 0 if is_outdated else status.daily_cost
                 status = replace(status, state="offline", reason=reason, daily_cost=daily_cost)
+            elif status.state in ("idle", "busy") and is_stale(neighbour, read_clock(peer.clock)):
+                status = replace(status, state="unknown")
         summary = _summarize(member.name, member.host, status, is_local=False)
         if peer.name == host and roster.have_same_user(host, member.host):
             summary = replace(summary, copies=copy_status.describe_held_copy(peer, member.name))

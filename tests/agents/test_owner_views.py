@@ -15,6 +15,7 @@ from peer.membership.stewards.charters import build_next_charter, get_base_chart
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import Budget
 from soma_protocol.health_issues import HealthIssue
+from soma_protocol.records import replace
 from tests.support.agents.turn_helpers import answer, ask, make_paid_team
 from tests.support.turns import OWNER, Team
 
@@ -127,3 +128,14 @@ def test_critical_alert_of_an_agent_opens_one_problem_in_the_team(make_team) -> 
     team.run(3)
     assert (list_items(team), list_items(team, "sales")) == ([("message", "ops")], [])
     assert [len(team.list_turns(name)) for name in ("ops", "sales")] == [1, 1]
+
+
+def test_table_of_agents_makes_room_for_items_that_need_the_owner(make_team) -> None:
+    team = make_team(books=answer)
+    for number in range(4):
+        team.api("books").send(OWNER, f"Refund order {number}?", kind="question")
+    team.run()
+    status = team.api().status()
+    lines = list(format_status(replace(status, agents=[*status.agents] * 8)))
+    assert sum("Refund order" in line for line in lines) == 4, "\n".join(lines)
+    assert len(lines) < 24

@@ -110,7 +110,8 @@ def _find_scheduler_problem(agent: LocalPeer, routine: StoredRoutine) -> str:
         return ""
     if not (marks.has_mark(host_folder, marks.SCHEDULED) or marks.is_served(host_folder)):
         return "no scheduler starts it; run `peer config schedule 5m`"
-    if 0 < routine.next_at < agent.clock.wall_ms() - MAX_LATENESS_MS:
+    is_overdue = 0 < routine.next_at < agent.clock.wall_ms() - MAX_LATENESS_MS
+    if is_overdue and get_authorization(agent).may_act:  # A halted agent's ticks start no run.
         return "it is overdue, because no tick has run; see `peer doctor`"
     return ""
 

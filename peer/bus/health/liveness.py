@@ -268,6 +268,12 @@ def _snapshot_liveness(
     return build_table
 
 
+def is_stale(row: Neighbour, now: ClockReading) -> bool:
+    """Return whether a heartbeat is too old to be shown as current, counting local sleep too."""
+    silence_ms = estimate_silence_ms(row, now)
+    return classify_liveness(silence_ms, row.next_tick_ms, row.mean_interval_ms) == "dead"
+
+
 def _liveness_row(
     name: str, row: Neighbour | None, phi: float, now: ClockReading, is_complete: bool
 ) -> dict[str, Any]:
@@ -283,8 +289,7 @@ def _liveness_row(
         }
     has_left = row.lifecycle == "left"
     silence_ms = estimate_silence_ms(row, now)
-    estimate = classify_liveness(silence_ms, row.next_tick_ms, row.mean_interval_ms)
-    is_unconfirmed = row.state in ("alive", "late") and (row.delay_ms is None or estimate == "dead")
+    is_unconfirmed = row.state in ("alive", "late") and (row.delay_ms is None or is_stale(row, now))
     return {
         "name": name,
         "state": row.state if is_complete and not is_unconfirmed else "unknown",

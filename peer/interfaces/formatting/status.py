@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.
 FACT_INDENT = 13  # The width of the label column.
+MIN_AGENTS = 3
 MAX_AGENTS = 8
 MAX_NEIGHBOURS = 6
 OVERDUE_S = 300
@@ -61,7 +62,8 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         *_format_invited(status.invited, columns),
         *(truncate_line(line, columns) for line in added["members"]),
         "",
-        *_format_agents(status.agents, columns),
+    ]
+    tables = [
         *(
             [*_format_neighbours(neighbours, status.stewards), ""]
             if neighbours or not (added["members"] or (status.agents and not status.stewards))
@@ -69,6 +71,12 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
         ),
         *added["tables"],
     ]
+    # The agents give way to the items that need the user. Both lists may end with a count.
+    item_lines = sum(len(_format_item(item, columns)) for item in items if item.needs_user) + 1
+    room = MAX_LINES - len(summary) - len(tables) - item_lines - 2  # A heading and an empty line.
+    max_agents = room if len(status.agents) <= min(room, MAX_AGENTS) else room - 1
+    summary += _format_agents(status.agents, columns, min(max(max_agents, MIN_AGENTS), MAX_AGENTS))
+    summary += tables
     yield from summary
     if items or not headlines:
         yield from _format_items(items, columns, MAX_LINES - len(summary))
@@ -201,11 +209,11 @@ def _format_missing_copies(agents: Sequence[AgentSummary]) -> Iterator[str]:
         yield f"{problem}: `peer agent show {first}`{more}"
 
 
-def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:
+def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: int) -> list[str]:
     """Format a short table of the agents, the stopped ones first, and an empty line, or nothing."""
     if not agents:
         return []
-    shown = sorted(agents, key=lambda agent: not describe_obstacle(agent))[:MAX_AGENTS]
+    shown = sorted(agents, key=lambda agent: not describe_obstacle(agent))[:limit]
     rows = [
         (
             agent.name,
@@ -281,19 +289,17 @@ def _format_items(
             yield f"  and {len(items) - number} more: `peer status attention`"
             return
         lines_left -= len(lines)
-        mark, text, *remedy_lines = lines
-        yield f"  {output.style_error(mark) if item.needs_user else mark} {text}"
-        yield from map(output.dim, remedy_lines)
+        yield from lines
 
 
 def _format_item(item: ActionItem, columns: int | None) -> list[str]:
-    """Return an item's bullet, its text and the wrapped lines of its remedy."""
-    mark = "!" if item.needs_user else "-"
+    """Return an item's bulleted text, and the wrapped lines of its remedy."""
+    mark = output.style_error("!") if item.needs_user else "-"
     text_width = None if columns is None else columns - 4
     remedy_lines = wrap_advice(
         f"    → {complete_hints(output.sanitize_line(item.remedy))}", columns
     )
-    return [mark, _fit_line(item.text, text_width), *remedy_lines]
+    return [f"  {mark} {_fit_line(item.text, text_width)}", *map(output.dim, remedy_lines)]
 
 
 def _fit_line(text: str, columns: int | None) -> str:

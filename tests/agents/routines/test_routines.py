@@ -22,6 +22,7 @@ from peer.agents.turns.store import TurnResult
 from peer.home import marks
 from peer.home.schedule import Schedule
 from peer.interfaces.views.agents import list_agent_items
+from peer.membership.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team
@@ -189,6 +190,9 @@ def test_missing_or_dead_scheduler_is_reported(make_team) -> None:
     assert list_item_kinds(team) == []
     team.clock.advance(2 * HOUR_MS)
     assert list_item_kinds(team) == ["stalled_routine"]
+    sign_halt(team.network.signing(), "*", "", None)
+    team.run(2, HOUR_MS)
+    assert list_item_kinds(team) == []
 
 
 def test_idle_tick_evaluates_no_schedule(make_team, monkeypatch) -> None:

@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from peer import Peer
+from peer.agents.status import list_agents
 from peer.extensions.chat.notifier_exchange import share_targets
 from peer.home.config.settings import load_settings
 from peer.home.config.settings_editor import update_settings
@@ -55,6 +56,7 @@ def test_routine_that_becomes_due_after_the_death_is_reported(
 def test_machine_that_has_just_woken_waits_for_the_folder(shop: NotifiedShop) -> None:
     ask(shop)
     shop.clock.advance(8 * HOUR_MS)
+    assert [agent.state for agent in list_agents(shop.kay)] == ["unknown"]
     shop.run(shop.kay, minutes=4)
     assert shop.sent == []
     shop.run(shop.kay, minutes=4)
