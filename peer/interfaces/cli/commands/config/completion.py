@@ -13,7 +13,6 @@ from peer.interfaces.formatting import output
 @group.command(
     "completion",
     short_help="Print the script that makes Tab complete commands.",
-    callers=("agent",),
     examples=[
         "peer config completion bash >> ~/.bashrc",
         "peer config completion zsh >> ~/.zshrc",
