@@ -62,10 +62,10 @@ class Demo:
         self._narrator.tell("2. A refund waits for your approval.")
         request = f"Refund order {BROKEN_ORDER['id']}."
         self._type(self.laptop, "send", "clerk", request, "--kind", "question")
-        held = _wait_for(lambda: self._shop.refunds or self.laptop.query("approve"), "a refund")
-        self._type(self.laptop, "approve", excerpt=rf"\S.*|{_QUOTED_LINES}")
+        _wait_for(lambda: self._shop.refunds or self.laptop.query("approve"), "a refund")
+        listing = self._type(self.laptop, "approve", excerpt=rf"\S.*|{_QUOTED_LINES}")
         self._count_refunds(0)
-        self._type(self.laptop, "approve", held[0]["id"])
+        self._type(self.laptop, "approve", listing.split()[0])
         _wait_for(self._shop.is_stalling.is_set, "the clerk's next call")
         self._count_refunds(1)
 
