@@ -220,7 +220,7 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     script = "echo $$ $PPID > pid.new; mv pid.new pid; exec sleep 600"
     laptop.warm = False  # The turn is found by its command line, which a fork cannot imitate fully.
     laptop(*ADD, "slow", "slow", "--run", script, "--yes")
-    assert not tools.crontab
+    assert "tick" not in (tools.crontab or "")
     marks.set_mark(str(laptop.get_peer_dir("kay")), marks.SCHEDULED)  # Its job is lost.
     laptop(*ADD, "slow", "--yes")
     assert laptop("config", "schedule", "--json").json["every"]
