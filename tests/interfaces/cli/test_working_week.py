@@ -57,3 +57,22 @@ def test_second_site_gets_no_job_and_its_mail_is_pointed_out(
     site("send", "desk", "Low on wax.")
     laptop("tick", "--as", "desk@depot")
     assert "peer inbox --as desk@depot" in laptop("inbox").stdout
+
+
+@pytest.mark.integration
+def test_move_off_the_first_machine_prints_a_revocation_that_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
+    monkeypatch.setattr("peer.agents.moving.handover._estimate_reply_ms", lambda *_: 0)
+    laptop = create_laptop(tmp_path, monkeypatch)
+    server = laptop.invite("server", "--mine")
+    laptop.add_agent("books")
+    laptop("tick")
+    server("tick")
+    laptop("steward", "backup", str(tmp_path / "usb"))
+    server("steward", "restore", str(tmp_path / "usb"))
+    directory = str(server.base / "books")
+    moved = server("agent", "move", "books", directory, "--yes", "--json").json
+    assert moved["reports_to"] == "kay"
+    server(*moved["revoke_command"].split()[1:])

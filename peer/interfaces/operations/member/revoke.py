@@ -106,6 +106,7 @@ def revoke(
         f"{squad} needs a new coordinator: `peer squad coordinator {squad} NAME`"
         for squad in squads
     )
+    lines.append("agents no longer recall its messages; their notes stay")
     lines.append("its holder keeps:")
     lines.append("  its mail and tasks, and everything published in the cluster so far")
     lines += (f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure())

@@ -14,6 +14,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.final_text import find_owner
 from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
@@ -96,11 +97,15 @@ def move_command(
     agent = hosting.open_agent(host, folder)
     with closing(agent.home):
         missing = load_agent_config(agent.home).list_missing_keys(load_connection_secrets(folder))
+        reports_to = host.short_name(find_owner(agent))
         if obstacle := find_obstacle(agent):
             warnings.append(f"{name} takes no turns yet: {obstacle}")
     warnings += (describe_missing_secret(name, key) for key in missing)
     for warning in (*added.warnings, *warnings):
         output.print_warning(warning)
+    is_lost = plan is not None and member.active and not is_final and member.host != host.name
+    # The short name of the first machine is also that of its steward.
+    revoke_command = f"peer member revoke {host.full_address(member.host)}" if is_lost else None
     value = {
         "name": name,
         "host": host.name,
@@ -108,6 +113,8 @@ def move_command(
         "missing_secrets": missing,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
+        "revoke_command": revoke_command,
+        "reports_to": reports_to,
         "copy": plan and _dump_plan(plan),
     }
     output.print_committed(invocation, value, lambda: _format_moved(value, plan))
@@ -185,8 +192,11 @@ def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
             yield f"{machine} did not hand it over, so it continues from the snapshot"
             yield f"work that {machine} may have begun needs your approval for changing calls"
             yield "each waiting request continues once its sender's machine has seen the move"
-        if plan.member.active and not plan.is_final and machine != value["host"]:
-            yield f"if {machine} is gone for good: peer member revoke {machine}"
+        if value["revoke_command"]:
+            if value["reports_to"] == machine:
+                yield f"its reports still go to the inbox of {machine}, and to a connected chat"
+            yield f"if {machine} may be in other hands: {value['revoke_command']}"
+            yield f"  agents then no longer recall the messages from {machine} and its agents"
         if plan.conflicts:
             yield shorten_paths(f"the files that differed are in {plan.backup_directory}")
     if value["admit_command"]:
