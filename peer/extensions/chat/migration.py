@@ -60,5 +60,6 @@ def _convert_progress(peer: LocalPeer, agents: Sequence[LocalPeer], target: str)
         if message.audience in (ALL, peer.address) or not message.acknowledged_at
         if find_message(peer, message.id) is None
     }
+    inbox += peer.home.messages.list_unanswered(since_ms, -1)  # These count even if they are read.
     sent = {each.id: each.stored_at for each in (*inbox, *written) if each.id not in owed_ids}
     return Progress(since_ms, sent=dict.fromkeys(keys, 0) | sent, has_worked=not is_failing)

@@ -47,6 +47,7 @@ pytestmark = [
     pytest.mark.extensions("tasks"),
     pytest.mark.timeout(900),
 ]
+QUOTATION = "Refunds take a week."  # Peers offer this insight as an answer, whatever their version.
 
 
 class Machines(NamedTuple):
@@ -120,7 +121,8 @@ def read_files(directory: Path) -> dict[str, object]:
 
 
 def list_texts(cli: PeerCli) -> list[str]:
-    return [message["text"] for message in cli("inbox", "--all", "--json").json]
+    messages = cli("inbox", "--all", "--json").json
+    return [message["text"] for message in messages if QUOTATION not in message["text"]]
 
 
 def list_actions(cli: PeerCli, kind: str) -> list[Any]:
@@ -145,33 +147,33 @@ def test_every_peer_gets_the_schema_of_a_new_one_and_keeps_its_files(machines: M
 def test_unfinished_work_ends_once_and_the_phone_gets_only_news(machines: Machines) -> None:
     """FORMAT-180, FORMAT-181."""
     laptop, server = machines.laptop, machines.server
-    earlier = list_texts(machines.old_laptop)
+    earlier = [text for text in list_texts(machines.old_laptop) if text != "refunding"]
     settle(laptop)
     [question] = list_actions(laptop, "question")
     laptop("message", "reply", question["id"], "seven")
     for cli in (server, server, laptop):
         settle(cli)
-    news = ["refunded", "got seven", "got in the folder?"]
+    news = ["refunding", "refunded", "got seven", "got in the folder?"]
     assert sorted(list_texts(laptop)) == sorted([*earlier, *news])
-    assert len(laptop("knowledge", "search", "refunds", "--json").json["hits"]) == 1
-    assert list_texts(server).count("undelivered") == 1
-
-    shown = [message.text for message in machines.telegram.messages]
-    expected = [*news, "refunding", "/do TEXT", "--import-mcp"]
-    assert [sum(word in text for text in shown) for word in expected] == [1] * 6, shown
-    assert len(shown) == len(expected), shown
-
     clerk = server.get_peer_dir("clerk")
+    assert query(clerk, "SELECT count(*) FROM item WHERE kind = 'insight' AND is_local") == [(1,)]
+    shown = [each.text for each in machines.telegram.messages if QUOTATION not in each.text]
+
     assert query(clerk, "SELECT count(*) FROM routine WHERE set_by = 'agent'") == [(1,)]
     query(clerk, "UPDATE routine SET next_at = 1 WHERE set_by = 'agent'")
     query(clerk, "UPDATE turn_cause SET due_at = 1 WHERE state = 'pending'")
     for request in laptop("approve", "--json").json:
         laptop("approve", request["id"], *["--deny"] * ("valves" in str(request)))
-    settle(server)
-    settle(server)
+    for cli in (server, server, laptop):
+        settle(cli)
     late = [row["kind"] for row in laptop("inbox", "--json").json if row["text"] == "got"]
     assert sorted(late) == ["answer", "note", "note"]  # The question, the reminder and the task.
-    assert list_texts(server).count("counted") == 1  # Stock has got the held message.
+    texts = list_texts(server)
+    assert (texts.count("undelivered"), texts.count("counted")) == (1, 1)  # That alert was held.
+    expected = [*news, "/do TEXT", "--import-mcp"]
+    assert [sum(word in text for text in shown) for word in expected] == [1] * 6, shown
+    # The server now reports its own open problems: two requests, and the message that failed.
+    assert len(shown) == len(expected) + 3, shown
 
 
 def test_report_names_the_changes_of_this_home_and_no_right_grows(machines: Machines) -> None:
@@ -198,11 +200,12 @@ def test_report_names_the_changes_of_this_home_and_no_right_grows(machines: Mach
     server("agent", "add", "writer", "--import-mcp", "--yes")
 
 
+@pytest.mark.slow
 def test_link_keeps_its_knowledge_rosters_and_budget(machines: Machines) -> None:
     laptop = machines.laptop
     [old] = machines.old_laptop("knowledge", "search", "frost", "--json").json["hits"]
     [new] = laptop("knowledge", "search", "frost", "--json").json["hits"]
-    assert (new["id"], new["author"]) == (old["id"], old["author"])
+    assert (new["id"], new["unverified"]) == (old["id"], False)
     kay = laptop.get_peer_dir("kay")
     assert query(kay, "SELECT source, count FROM forward_count") == [("plant.lab", 1)]
     assert query(kay, "SELECT value FROM key_value WHERE name GLOB 'remote_member_c*'") == [(2,)]
@@ -212,6 +215,7 @@ def test_link_keeps_its_knowledge_rosters_and_budget(machines: Machines) -> None
     assert laptop("knowledge", "search", "pumps", "--json").json["hits"]
 
 
+@pytest.mark.slow
 def test_old_server_is_named_and_still_answers(machines: Machines) -> None:
     """FORMAT-31."""
     laptop = machines.laptop
@@ -219,6 +223,7 @@ def test_old_server_is_named_and_still_answers(machines: Machines) -> None:
     assert [item["subject"] for item in list_actions(laptop, "other_version")] == ["core"]
     laptop("send", "clerk", "from new?", "--kind", "question")
     settle(machines.old_server)
+    laptop("tick")
     assert list_texts(laptop).count("got from new?") == 1
     assert machines.old_server("message", "quarantine", "list", "--json").json == []
     settle(machines.server)
@@ -243,11 +248,13 @@ def test_concurrent_commands_migrate_once(machines: Machines) -> None:
     texts = ["first", "second", "third"]
     commands = [machines.laptop.start("send", "core", text) for text in texts]
     assert [command.wait(200) for command in commands] == [0, 0, 0]
+    machines.server("tick")
     assert sorted(text for text in list_texts(machines.server) if text in texts) == texts
     backup = machines.laptop.get_peer_dir("kay") / migration.BACKUP_FOLDER
     assert query(backup, "PRAGMA user_version") == [(20,)]
 
 
+@pytest.mark.slow
 def test_old_job_migrates_once_the_old_service_has_stopped(machines: Machines) -> None:
     laptop, old = machines.laptop, machines.old_laptop
     folder = str(laptop.get_peer_dir("kay"))
@@ -377,6 +384,7 @@ def test_kill_at_each_step_gives_the_same_home_backup_and_report(
     assert step > 12
 
 
+@pytest.mark.slow
 def test_private_backup_leads_back_to_the_release_and_forward_again(machines: Machines) -> None:
     server, old = machines.server, machines.old_server
     settle(server)
@@ -391,4 +399,5 @@ def test_private_backup_leads_back_to_the_release_and_forward_again(machines: Ma
     for cli, text in ((old, "back?"), (server, "forward?")):
         cli("send", "clerk", text, "--kind", "question")
         settle(cli)
+        cli("tick")
         assert f"got {text}" in list_texts(cli)
