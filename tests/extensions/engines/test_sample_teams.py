@@ -67,6 +67,11 @@ def read_mail(machine: PeerCli, sender: str) -> list[str]:
     return [row["text"] for row in machine("inbox", "--json").json if row["from"] == sender]
 
 
+def list_approvals(machine: PeerCli) -> list[dict[str, Any]]:
+    machine("tick")
+    return list(machine("approve", "--json").json)
+
+
 @pytest.mark.integration
 @pytest.mark.posix
 def test_shop_reports_and_refunds_only_after_approval(tmp_path: Path) -> None:
@@ -84,8 +89,7 @@ def test_shop_reports_and_refunds_only_after_approval(tmp_path: Path) -> None:
         [report] = wait_until(lambda: read_mail(peer, "books"), timeout_s=200, interval_s=2)
         assert ("101.50 EUR (3)" in report, requests) == (True, [])
         peer("send", "clerk", "Refund order 1042.", "--kind", "question")
-        peer("tick")
-        [held] = wait_until(lambda: peer("approve", "--json").json, timeout_s=200, interval_s=2)
+        [held] = wait_until(lambda: list_approvals(peer), timeout_s=200, interval_s=2)
         assert stripe["refunds"] == []
         peer("approve", held["id"])
         wait_until(lambda: "done" in read_mail(peer, "clerk"), timeout_s=200, interval_s=2)
@@ -124,6 +128,22 @@ def test_books_adds_up_all_pages_and_sends_the_clerk_a_spreadsheet(laptop: Machi
     assert re.findall(r"\S+(?= EUR)", report) == ["7.77", "101.50", "18.00", "119.50"]
     assert "180000 JPY (103)" in report
     assert (len(rows), rows[-1]["description"]) == (105, "'=1+1")
+
+
+@pytest.mark.costly
+def test_books_answers_each_message_of_a_turn(laptop: Machine) -> None:
+    shop = copy_team("shop", laptop.base)
+    days = ["2026-03-01", "2026-03-02", "2026-03-03"]
+    with serve_stripe(shop):
+        add_team(laptop, shop)
+        for day in ("2026-02-30", *days):
+            laptop("send", "books", day, "--kind", "question" if day == days[0] else "note")
+        laptop("agent", "run", "books", "report")
+        while take_turn(laptop, "books", load_script("shop/books")["turn"]) == "":
+            pass
+    texts = read_mail(laptop, "books")
+    assert [sum(part in text for text in texts) for part in (*days, "101.50")] == [1] * 4
+    assert len(texts) == 5  # One explains the invalid date.
 
 
 @pytest.mark.costly

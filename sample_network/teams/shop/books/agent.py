@@ -19,18 +19,22 @@ THOUSANDTHS = "bhd jod kwd omr tnd".split()
 
 
 def turn(turn: Turn) -> str:
-    """Send the morning report, or answer a message with the payments of a period."""
+    """Answer each message with the payments of a period, and send the morning report."""
     today = turn.now.astimezone().date()
-    requests = [each for each in turn.messages if each.sender == turn.briefing.reader]
+    reader = turn.briefing.reader
+    requests = [each for each in turn.messages if each.sender == reader and each.to != "all"]
+    for request in requests:
+        try:
+            send_payments(turn, request, today)
+        except (CallError, ValueError) as error:
+            turn.reply(request, f"No figures: {error}")
+    if not any(cause.routine == "report" for cause in turn.briefing.causes):
+        # With UNKNOWN, a question to the whole team goes to another agent.
+        return "NO_REPLY" if requests else "UNKNOWN"
     try:
-        if any(cause.routine == "report" for cause in turn.briefing.causes):
-            return build_report(turn, today)
-        if not requests or requests[-1].to == "all":
-            return "UNKNOWN"  # A question to the whole team then goes to another agent.
-        send_payments(turn, requests[-1], today)
+        return build_report(turn, today)
     except (CallError, ValueError) as error:
         return f"No figures: {error}"
-    return "NO_REPLY"
 
 
 def build_report(turn, today):
