@@ -163,7 +163,7 @@ def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
     """Restore a scheduled host's job if it is lost. Return its description and any warnings."""
     assert host.folder is not None
     if not marks.has_mark(host.folder, marks.SCHEDULED):
-        warning = "agents wake only at `peer tick`, until `peer config schedule 5m`"
+        warning = "no job wakes agents here; run `peer config schedule 5m`"
         return None, [] if marks.is_served(host.folder) else [warning]
     try:
         if install.find_job(paths.get_home_root(host.folder)):
