@@ -15,7 +15,6 @@ from tests.support.agents.model_replies import (
 )
 from tests.support.engine_turns import NAME, EngineAgent
 from tests.support.peer_cli import PeerCli
-from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers.json_server import Json, Response, serve_json
 
 pytestmark = pytest.mark.integration
@@ -23,9 +22,6 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def clerk(account: PeerCli) -> EngineAgent:
-    scheduler = FakeSchedulerTools(account.base / "tools").environment
-    path = f"{scheduler['PATH']}:{account.env['PATH']}"
-    account.env = scheduler | account.env | {"PATH": path}
     return EngineAgent(account)
 
 

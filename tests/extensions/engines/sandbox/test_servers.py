@@ -23,7 +23,6 @@ from tests.support.agents.mcp_connections import call_tool, locate_directory, op
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess, find_processes, read_arguments
-from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers import dovecot
 from tests.support.servers.tcp import query_port, serve_tcp
 
@@ -36,9 +35,7 @@ ENGINE = 'engine = "plain"\n'
 @pytest.fixture
 def owner(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     account("config", "set", "engines.plain", "/bin/echo")
-    scheduler = FakeSchedulerTools(account.base / "tools").environment
-    path = f"{locate_directory(account)}/bin:{scheduler['PATH']}:{account.env['PATH']}"
-    account.env = scheduler | account.env | {"PATH": path}
+    account.env["PATH"] = f"{locate_directory(account)}/bin:{account.env['PATH']}"
     skip_probe(account)
     for name, value in account.env.items():
         monkeypatch.setenv(name, value)

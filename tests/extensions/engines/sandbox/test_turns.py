@@ -23,7 +23,6 @@ from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, Eng
 from tests.support.outsiders import ANSWER_OPTIONS, HIDDEN_WORDS, Outsider
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers.json_server import Json, serve_json
 
 pytestmark = pytest.mark.integration
@@ -31,9 +30,6 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def clerk(account: PeerCli) -> EngineAgent:
-    scheduler = FakeSchedulerTools(account.base / "tools").environment
-    path = f"{scheduler['PATH']}:{account.env['PATH']}"
-    account.env = scheduler | account.env | {"PATH": path}
     return EngineAgent(account)
 
 
