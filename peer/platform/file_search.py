@@ -51,7 +51,8 @@ class ListingCache:
     def load(self) -> dict[str, _Listing]:
         """Return the listings by path, or none if they are damaged or from another search."""
         with suppress(OSError, ValueError), open(self._path, "rb") as file:
-            checksum, data = int(file.readline()), file.read()
+            checksum = int(file.readline())
+            data = file.read()
             if checksum == zlib.crc32(data, self._seed):
                 return dict(orjson.loads(data))
         return {}

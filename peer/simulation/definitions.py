@@ -103,7 +103,8 @@ class DefinitionReader:
             config = parse_definition(AgentRequest(self._host, name, directory, None, {}))
         runner = "command" if config.command else "function"
         if not (config.command or config.function):
-            runner, config = "model", replace(config, engines=(_RUNNER,))
+            runner = "model"
+            config = replace(config, engines=(_RUNNER,))
         function: str | TurnFunction = os.path.join(directory, config.function)
         if name in team.functions:
             with locate_errors(*entry, "functions", name):

@@ -76,7 +76,8 @@ class _GroupCopy(click.Group):
         copy = click.Command(cmd_name, params=params, add_help_option=False)
         if isinstance(command, click.Group):
             copy = _GroupCopy(command, params, {})
-        copy.short_help, copy.hidden = command.get_short_help_str(80), command.hidden
+        copy.short_help = command.get_short_help_str(80)
+        copy.hidden = command.hidden
         return copy
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:

@@ -69,7 +69,8 @@ def convert_agent(agent: LocalPeer, host: LocalPeer | None, old: dict[str, Any])
 
 
 def _list_changes(agent: LocalPeer, old: dict[str, Any]) -> Iterator[str]:
-    config, authorization = load_agent_config(agent.home), get_authorization(agent)
+    config = load_agent_config(agent.home)
+    authorization = get_authorization(agent)
     has_checklist = bool(read_checklist(config.directory))
     if config.every and config.every != NEVER and not has_checklist:
         change = "no longer slows down when idle" if authorization.policy.goals else "begins to run"

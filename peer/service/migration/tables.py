@@ -89,7 +89,8 @@ def convert_rows(peer: LocalPeer) -> None:
 
 
 def _split_roster_chains(peer: LocalPeer) -> None:
-    state, prefix = peer.home.state, state_keys.REMOTE_ROSTER.prefix
+    state = peer.home.state
+    prefix = state_keys.REMOTE_ROSTER.prefix
     chains = peer.home.db.read("SELECT name, value FROM key_value WHERE name GLOB ?", f"{prefix}*")
     peer.home.db.write("DELETE FROM key_value WHERE name GLOB ?", f"{prefix}*")
     for name, data in chains:

@@ -31,7 +31,8 @@ _TIMED_KINDS = ("schedule", _FOLLOW_UP)
 
 def convert_turns(agent: LocalPeer) -> None:
     """Convert an agent's turns and causes, once it has its routines. Requires a transaction."""
-    db, store = agent.home.db, agent.home[TurnStore]
+    db = agent.home.db
+    store = agent.home[TurnStore]
     db.write("UPDATE turn_cause SET state = 'waiting' WHERE state = 'open'")
     rows = db.read(f"SELECT {', '.join(Cause._fields)} FROM turn_cause ORDER BY row_id")
     causes = [Cause(*row) for row in rows]
@@ -84,7 +85,8 @@ def _convert_cause(agent: LocalPeer, cause: Cause, turns: Mapping[int | None, Tu
     """Return a cause as a request or an outcome of a journal."""
     message = find_cause_message(agent, cause)
     question = message if message and message.kind == "question" else None
-    parent, turn = turns.get(cause.parent_turn), turns.get(cause.turn_id)
+    parent = turns.get(cause.parent_turn)
+    turn = turns.get(cause.turn_id)
     # An outcome that was set aside becomes a request, so that the owner can still retry it.
     if cause.parent_turn and not (
         question or cause.kind == _FOLLOW_UP or cause.state in ("failed", "waiting")
@@ -110,7 +112,8 @@ def _convert_cause(agent: LocalPeer, cause: Cause, turns: Mapping[int | None, Tu
 
 def _convert_timed_cause(agent: LocalPeer, old: Cause, parent: TurnRecord | None) -> None:
     """Turn a due schedule into a run of the heartbeat, and a follow-up into a reminder."""
-    store, routines = agent.home[TurnStore], agent.home[RoutineStore]
+    store = agent.home[TurnStore]
+    routines = agent.home[RoutineStore]
     cause = store.find_cause(old.kind, old.subject) or old
     name = _name_routine(old.kind, old.subject)
     routine = routines.find(name) or StoredRoutine(name, cause.text)

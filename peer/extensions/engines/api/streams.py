@@ -117,11 +117,13 @@ class ReplyStream(ABC):
         is_over = Event()
 
         def follow() -> None:
-            reported, reported_at_ms = "", self._clock.monotonic_ms()
+            reported = ""
+            reported_at_ms = self._clock.monotonic_ms()
             while not is_over.wait(_DRAFT_INTERVAL_S):
                 now_ms = self._clock.monotonic_ms()
                 if self.draft != reported or now_ms - reported_at_ms >= _KEEPALIVE_INTERVAL_MS:
-                    reported, reported_at_ms = self.draft, now_ms
+                    reported = self.draft
+                    reported_at_ms = now_ms
                     report(reported)
             if reported:
                 report("")
@@ -226,7 +228,8 @@ STREAM_FORMATS: Final[dict[str, Callable[[], ReplyStream]]] = {
 
 
 def _starts_another_call(call: Json, fragment: Json) -> bool:
-    earlier, later = read_object(call, "function"), read_object(fragment, "function")
+    earlier = read_object(call, "function")
+    later = read_object(fragment, "function")
     if not (earlier.get("name") and later.get("name")):
         return False
     if earlier["name"] != later["name"] or fragment.get("id") not in (None, "", call.get("id")):
