@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
+from peer.extensions.engines.api.agent import NO_ACTION_REMARK
 from peer.extensions.engines.api.history import Message, SessionLog, ToolCall
 from peer.extensions.engines.interface.engine import STUCK_NOTE
 from tests.support.agents.model_replies import (
@@ -62,3 +64,20 @@ def test_nudge_reaches_a_model_that_works_on_but_not_one_that_has_answered(agent
     call = build_reply(tool_calls=[build_call("shell", command="ls")])
     assert agent.run(respond_in_order(call, build_reply("42"))).answer == "42"
     assert agent.requests[-1]["messages"][-1]["content"] == STUCK_NOTE
+
+
+@pytest.mark.parametrize(
+    ("replies", "is_marked"),
+    [
+        (["I have refunded it."], True),
+        (["OK."], True),
+        (['{"name": "shell", "arguments": {"command": "refund"}}', "I have refunded it."], False),
+        *(([f"**{word}**."], False) for word in (NO_REPLY, HEARTBEAT_OK, UNKNOWN)),
+    ],
+)
+def test_answer_is_marked_if_a_model_without_tool_support_has_not_acted(
+    agent: AgentRun, replies: list[str], is_marked: bool
+) -> None:
+    rejection = build_error(400, "this model does not support tools")
+    event = agent.run(respond_in_order(rejection, *map(build_reply, replies)))
+    assert event.answer.splitlines() == [replies[-1]] + [NO_ACTION_REMARK] * is_marked

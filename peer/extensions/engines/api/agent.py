@@ -7,6 +7,7 @@ leftover call, because another engine may have done its work in the meantime.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -42,6 +43,9 @@ _TRUNCATED = (
     " steps."
 )
 _EMPTY = "Your last reply had neither text nor a tool call. Continue."
+NO_ACTION_REMARK = "[No action was taken: this model lacks tool support, and called no tool.]"
+# The reserved words of `peer.agents.final_text`, which is too costly to load in this process.
+_RESERVED_TEXT = re.compile(r"[\W_]*(?:(?:NO_REPLY|HEARTBEAT_OK|UNKNOWN)[\W_]*)?")
 
 
 @record(kw_only=True)
@@ -117,15 +121,24 @@ class ApiAgent:
             if not (reply.calls or self._setup.client.is_task):  # The model was only slow.
                 notes = [note for note in notes if note != STUCK_NOTE]
                 if notes:  # A note that comes this late must not displace the answer.
-                    self._setup.emit(EngineEvent(answer=reply.text))
+                    self._setup.emit(EngineEvent(answer=self._qualify_answer(reply.text)))
             for note in notes:
                 self._add_prompt(note)
             # Without tool support, the server may force every reply to be another call.
             client = self._setup.client
             is_closed = self._has_submitted and client.is_task and not client.dialect.has_tools
             if not notes and (is_closed or not reply.calls):
-                return reply.text
+                return self._qualify_answer(reply.text)
         raise ModelError(f"the model did not finish within {MAX_ROUNDS} rounds of tool calls")
+
+    def _qualify_answer(self, text: str) -> str:
+        """Mark the answer of a model without tool support, which may claim that it has acted."""
+        client = self._setup.client
+        if client.is_task or client.dialect.has_tools or not self._tools:
+            return text
+        if self._log.started_call_ids or _RESERVED_TEXT.fullmatch(text):
+            return text
+        return f"{text}\n{NO_ACTION_REMARK}"
 
     def _request_usable_reply(self) -> Message:
         """Return a complete reply, asking again after one that is truncated or empty."""
