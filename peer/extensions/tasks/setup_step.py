@@ -24,6 +24,6 @@ class TaskSetup(SetupStep):
             result.todo.append(_NO_GIT)
             result.is_blocked = True
         if list_identities(self.home, "stewards", errors=[]):
-            result.next_step = 'run `peer agent add NAME DIR`, or `peer do "TEXT"` in a repository'
+            result.next_step = "run `peer agent add --team DIR`, or `peer agent add NAME DIR`"
         elif result.has_own_machines:
             result.next_step = "leave this machine on, and run `peer agent add NAME DIR` here"
