@@ -5,6 +5,7 @@ site_dir: build/site
 use_directory_urls: false
 strict: true
 hooks: [tests/docs/site_hooks.py]
+not_in_nav: /sample_network/
 
 validation:
   omitted_files: warn

@@ -39,6 +39,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     paths = [f"docs/{file.src_uri}" for file in files if file.src_dir == config.docs_dir]
     paths += ["LICENSE", "tests/simulation/README.md"]
     paths += sorted(page.name for page in ROOT.glob("*.md"))
+    samples = sorted(ROOT.glob("sample_network/**/README.md"))
+    paths += [page.relative_to(ROOT).as_posix() for page in samples]
     own_files = [File(path, str(ROOT), config.site_dir, use_directory_urls=False) for path in paths]
     return Files(theme_files + own_files)
 
