@@ -67,7 +67,7 @@ def test_file_defines_a_new_agent_whose_routines_are_shown_first(laptop: Machine
     scans.mkdir(parents=True)
     (laptop.base / "clerk/agent.toml").write_text(SHOP)
     shown = laptop(*ADD, "clerk", "clerk", code=6).stderr
-    for text in ("0 9 * * mon-fri", "~/bin/new-orders", "clerk/scans", "Book these invoices."):
+    for text in ("at 09:00 on weekdays", "~/bin/new-orders", "clerk/scans", "Book these invoices."):
         assert text in " ".join(shown.split())
     added = laptop(*ADD, "clerk", "clerk", "--yes", "--json").json
     assert (added["role"], added["max_turns"], len(added["routines"])) == ("Handles orders", 7, 3)

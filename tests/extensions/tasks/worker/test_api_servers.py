@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.engines.api import client
+from peer.extensions.engines.api.agent import NO_ACTION_REMARK
 from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, Tool
 from peer.home.clock import SystemClock
 from tests.support.agents.model_replies import (
@@ -184,7 +185,7 @@ def test_turn_asks_a_local_model_without_tool_support_only_once(agent: AgentRun)
     agent.is_task = False
     agent.pages["/props"] = {"chat_template_caps": {"supports_tools": False}}
     reply = (200, build_reply("14 euros")[1] | {"timings": {}})
-    assert agent.run(respond_in_order(reply)).answer == "14 euros"
+    assert agent.run(respond_in_order(reply)).answer == f"14 euros\n{NO_ACTION_REMARK}"
     [request] = agent.requests
     assert "search_files" in request["messages"][0]["content"]
 
