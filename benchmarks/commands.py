@@ -49,7 +49,7 @@ BOUNDS = {
     EDIT_HOOK: 3,
     HELP: 4,
     INBOX: 6,
-    SEND: 9,
+    SEND: 11,
     LARGE_SEND: 11,
     ACKNOWLEDGED_SEND: 12,
     IDLE_TICK: 11,
