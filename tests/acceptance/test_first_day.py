@@ -241,6 +241,8 @@ def uninstall(user: User) -> None:
     user.type("peer doctor")
     user.type("peer uninstall", ANSWERS)
     assert not user.run("crontab -l || true").strip()
-    assert "peer" not in user.run("grep -v projects ~/.codex/config.toml")
+    # Codex records the paths that the user has trusted, and that of the test's home has the word.
+    assert "peer" not in user.run("cat ~/.codex/config.toml").replace(str(user.home), "~")
+    assert "peer" not in user.run("cat ~/.codex/hooks.json || true")
     assert not [process for process in user.list_processes() if "python" in process.name()]
     assert list(user.home.glob(".local/share/*/peers/*/key"))

@@ -110,7 +110,7 @@ def test_moved_agent_recalls_its_mail_and_gets_only_unhandled_files(shop: Shop) 
     assert any("Tuesday" in text for text in hits)
 
 
-def test_move_uses_the_applied_definition_and_names_what_is_missing(shop: Shop) -> None:
+def test_move_uses_the_applied_definition_and_lists_missing_secrets_and_files(shop: Shop) -> None:
     """HOSTED-14."""
     scans = shop.server.base / "scans"
     scans.mkdir()
