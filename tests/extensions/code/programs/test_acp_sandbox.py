@@ -203,13 +203,14 @@ def test_configured_agent_works_or_names_the_missing_setting(rig: EngineRig, mis
         rig.account.env |= proxy.variables
         task = rig.wait_for(
             rig.submit("Do it."),
+            # The state is read before the attempts, so it can be `open` although one has begun.
             lambda task: any(
-                task["state"] != "running" or entry["outcome"] or entry["reason"]
+                task["state"] not in ("open", "running") or entry["outcome"] or entry["reason"]
                 for entry in task["attempts"]
             ),
         )
     assert missing in str(task["attempts"][0]["reason"]), rig.read_log(task["id"])
-    assert bool(proxy.requests) == (not missing)
+    assert bool(proxy.requests) == (not missing), (task, rig.read_log(task["id"]))
 
 
 @for_each_program

@@ -39,7 +39,10 @@ def account() -> Iterator[AgentAccount]:
 @pytest.fixture
 def machines() -> Iterator[tuple[AgentAccount, AgentAccount]]:
     """Return the steward's account and an account that joined its network as `desktop`."""
-    with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
+    # The last tick of a killed session can still write its log while the directory is deleted.
+    with tempfile.TemporaryDirectory(
+        prefix="agents-", dir="/var/tmp", ignore_cleanup_errors=True
+    ) as base:
         yield create_two_machines(Path(base), Path(PROGRAMS).resolve())
 
 
