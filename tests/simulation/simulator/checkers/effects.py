@@ -47,7 +47,7 @@ class EffectsChecker(Checker):
             condition = "target = ? AND source = (SELECT row_id FROM node WHERE id = ?)"
             self._require_row(instance, item_id, "edge", condition, item["re"], item_id)
         elif kind == "alert":
-            self._check_alert(instance, item_id, author, item)
+            self._check_alert(instance, item_id, author, audience, item)
         elif kind == "question" and not instance.has_custom_handlers:
             self._check_question(instance, item_id, author, audience, item)
 
@@ -58,8 +58,18 @@ class EffectsChecker(Checker):
             self._require_row(instance, item_id, "node_topic", condition, topic, item_id)
 
     def _check_alert(
-        self, instance: Instance, item_id: str, author: str, item: dict[str, Any]
+        self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
+        if audience != "all" and not item.get("re"):
+            # A direct alert joins the open problem of an earlier one with the same text.
+            condition = (
+                "kind = 'message' AND author = ? AND (subject = ? OR resolved_at IS NULL AND"
+                " subject IN (SELECT id FROM item"
+                " WHERE json_extract(CAST(data AS TEXT), '$.body.text') = ?))"
+            )
+            text = item["body"]["text"]
+            self._require_row(instance, item_id, "problem", condition, author, item_id, text)
+            return
         condition = "kind = 'message' AND author = ? AND subject = ?"
         if item["body"].get("severity") != "info" or not item.get("re"):
             # A repeated alert is stored under the id of its author's first alert.
