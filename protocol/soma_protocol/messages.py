@@ -105,8 +105,10 @@ class Research:
 
     Attributes:
         step: From the asker, `assign` or `closed`. From the assigned peer, `busy`, `unknown`,
-            `answered` or `withdrawn` (its answer was disputed).
-        peer: In an `assign`, the peer whose agent should research the question now.
+            `answered` or `withdrawn` (its answer was disputed). From a bridge to a region,
+            `searched` or `partial`.
+        peer: In an `assign`, the peer whose agent should research the question now. From a bridge,
+            the member that waits for the search.
     """
 
     kind: ClassVar[str] = "research"
