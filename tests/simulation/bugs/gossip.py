@@ -50,6 +50,11 @@ BUGS = (
                 "cluster_of(node.author)",
                 "self.source",
             ),
+            Edit(
+                "peer.knowledge.gossip.selection:Selection._is_on_route",
+                "is_for_all and not self._has_come_up(node)",
+                "is_for_all",
+            ),
         ),
         scenario="hierarchy",
     ),

@@ -207,16 +207,17 @@ class QuiescenceChecker(Checker):
             # A damaged page of an ended epoch cannot be repaired. Its feed is listed and the page
             # is reread until it expires (ERASE-4).
             unread = 2 * len(instance.home.state.list_suffixes(state_keys.UNREAD_FEED))
-            # Once a day, a peer checks the remote member lists that it publishes or reads.
-            remote_member_checks = sum(
-                len(instance.home.state.list_suffixes(family))
-                for family in (state_keys.PUBLISHED_ROSTER, state_keys.REMOTE_ROSTER_SOURCE)
-            )
+            # Once a day, a peer checks the remote member lists that it publishes or reads. Below a
+            # region it reads each from every bridge, because another one may have taken over.
+            state = instance.home.state
+            bridges = state.list_suffixes(state_keys.ANNOUNCED_BUNDLE_HASH)
+            published = len(state.list_suffixes(state_keys.PUBLISHED_ROSTER))
+            fetched = len(state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE))
+            remote_member_checks = published + fetched * max(1, len(bridges))
             remaining = self.world.drive.list_files(f"peers/{instance.name}").keys()
             expired = len(self._expirable_paths[instance.name] - remaining)
             bound = 14 + members + documents + feed + attached + unread + expired
             bound += remote_member_checks + CALLS_PER_RENEWAL * len(self._renewal_rounds)
-            bridges = instance.home.state.list_suffixes(state_keys.ANNOUNCED_BUNDLE_HASH)
             if instance.name in bridges:  # It reads renewed bundles, then writes and announces one.
                 bound += len(bridges) + 2
             if calls > bound + 40 * (members - len(self.world.list_honest_members())):

@@ -133,8 +133,10 @@ class ExactlyOnceChecker(Checker):
         rows = instance.home.db.read(
             "SELECT id FROM item WHERE is_local = 1 AND auto = 1 AND kind <> 'alert'"
         )
-        answered = Counter(instance.read_item(*row).get("re") for row in rows)
-        for question, times in answered.items():
+        items = (instance.read_item(*row) for row in rows)
+        # A bridge that answers also publishes that it has searched the region, once.
+        answered = Counter((item.get("re"), item["body"].get("step")) for item in items)
+        for (question, _), times in answered.items():
             if times > 1 and question is not None:  # None counts the items that are not replies.
                 self.fail(
                     instance.name,
