@@ -8,7 +8,8 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.reputation import Reputation
 from tests.support.gossip_week import GossipWeek
 
-pytestmark = pytest.mark.slow
+# A week takes about five CPU minutes, and the slow tier has more processes than cores.
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
 @pytest.mark.parametrize("seed", range(1, 11))

@@ -203,8 +203,10 @@ def test_report_names_the_changes_of_this_home_and_no_right_grows(machines: Mach
 @pytest.mark.slow
 def test_link_keeps_its_knowledge_rosters_and_budget(machines: Machines) -> None:
     laptop = machines.laptop
-    [old] = machines.old_laptop("knowledge", "search", "frost", "--json").json["hits"]
-    [new] = laptop("knowledge", "search", "frost", "--json").json["hits"]
+    # If the embedding model is installed, a search also lists texts without the word.
+    search = ("knowledge", "search", "--json")
+    [old] = [hit for hit in machines.old_laptop(*search, "frost").json["hits"] if hit["words"]]
+    [new] = [hit for hit in laptop(*search, "frost").json["hits"] if hit["words"]]
     assert (new["id"], new["unverified"]) == (old["id"], False)
     kay = laptop.get_peer_dir("kay")
     assert query(kay, "SELECT source, count FROM forward_count") == [("plant.lab", 1)]
@@ -212,7 +214,7 @@ def test_link_keeps_its_knowledge_rosters_and_budget(machines: Machines) -> None
     laptop("knowledge", "add", "Pumps need oil.", "--everywhere", "--as", "pia")
     settle(laptop)
     settle(laptop)
-    assert laptop("knowledge", "search", "pumps", "--json").json["hits"]
+    assert any(hit["words"] for hit in laptop(*search, "pumps").json["hits"])
 
 
 @pytest.mark.slow
