@@ -152,9 +152,11 @@ def test_many_decisions_are_shown_as_far_as_the_whole_briefing_fits(make_team) -
     for number in range(30):
         votes.propose(team.api("lead").local, f"rule-{number}", "Keep this in mind. " * 10)
         team.api().share(f"Fact {number}: {'detail ' * 30}")
+        # Random ids would order insights of the same time, and so change the room for votes.
+        team.clock.advance(1)
     team.run(4)
     shown = wake(team, "lead")
     assert len(shown) > 10
     assert {state for _, state in shown} == {"agreed"}
     assert len(shown) + team.briefings["lead"][-1].omitted["votes"] == 30
-    assert len(team.prompts["lead"][-1].encode()) < MAX_BRIEFING_BYTES + 200
+    assert abs(len(team.prompts["lead"][-1].encode()) - MAX_BRIEFING_BYTES) < 200
