@@ -35,9 +35,14 @@ def install_copy(site: Path, additions: dict[str, str]) -> None:
 
 
 @pytest.fixture
-def daemon(tmp_path: Path) -> Iterator[DaemonProcess]:
+def old(tmp_path: Path) -> PeerCli:
+    """Give scout a home of its own, because the daemon syncs every peer of its home."""
+    return make_network(tmp_path).move_to_own_home("scout")
+
+
+@pytest.fixture
+def daemon(old: PeerCli, tmp_path: Path) -> Iterator[DaemonProcess]:
     """Start `peer run` for core from a separate installation in `site`."""
-    make_network(tmp_path)
     install_copy(tmp_path / "site", {})
     cli = PeerCli(tmp_path, {"PYTHONPATH": str(tmp_path / "site")}, warm=False)
     daemon = DaemonProcess(cli, "--as", "core", "--json", python=("-P",))
@@ -49,10 +54,9 @@ def daemon(tmp_path: Path) -> Iterator[DaemonProcess]:
 
 
 def test_daemon_restarts_with_new_version_after_slow_upgrade(
-    daemon: DaemonProcess, tmp_path: Path
+    daemon: DaemonProcess, old: PeerCli, tmp_path: Path
 ) -> None:
     """Peers that run the old version keep working with it."""
-    old = PeerCli(tmp_path)
     site = tmp_path / "site"
     (site / "peer/home/version.py").unlink()
     wait_until(
@@ -61,7 +65,8 @@ def test_daemon_restarts_with_new_version_after_slow_upgrade(
     old("send", "core", "meanwhile", "--as", "scout")
     install_copy(site, NEXT_VERSION)
     old("send", "core", "afterwards", "--as", "scout", "--wait", "received")
-    wait_until(lambda: b"soma-network 99" in (old.share / "peers/core/heartbeat.json").read_bytes())
+    heartbeat = daemon.cli.share / "peers/core/heartbeat.json"
+    wait_until(lambda: b"soma-network 99" in heartbeat.read_bytes())
     wait_until(lambda: sum(tick["processed"] for tick in daemon.ticks) == 2)
 
     daemon.cli("send", "scout", "back", "--as", "core")
