@@ -94,7 +94,7 @@ class TurnCause(TypedRow):
         trigger: `slot`, `when`, `watch` or `manual`.
         due_at: The time of the slot or of the event.
         is_continued: Whether an earlier turn has served the run.
-        may_be_begun: For any kind, whether the agent's previous machine may have worked on it.
+        may_be_begun: For any kind, whether the agent may have worked on it on another machine.
     """
 
     kind: str

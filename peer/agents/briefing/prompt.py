@@ -103,7 +103,7 @@ starts at 0.5. Rate each one that you find right, outdated or wrong; that decide
 sees:"""
 
 _DOUBT_NOTICE = """\
-You have moved from a machine that was lost, and may have begun this work there without a record. \
+Because of a move, you may have begun this work on another machine without a record. \
 Check what is already done. Changes to your files may be lost, even those listed above; redo the \
 missing ones. Each changing call to a connection for this work is held for your owner's approval."""
 

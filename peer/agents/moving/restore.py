@@ -11,11 +11,12 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from peer.agents import hosting
-from peer.agents.connections.states import mark_unknown, save_call
+from peer.agents.connections.states import save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
 from peer.agents.moving import files
+from peer.agents.moving.doubt import doubt_unfinished_work
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.replication.copies import COPIES_LOCK, restore_rows
 from peer.agents.routines.folders import list_folder
@@ -24,7 +25,6 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
-from peer.agents.turns.succession import MAY_BE_MADE
 from peer.bus.delivery.hooks import ITEM_RECEIVERS
 from peer.bus.mail.sender import find_message
 from peer.home import keys, lock
@@ -132,7 +132,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
         database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, 1)
         if not plan.is_final:
-            _doubt_unfinished_work(agent)
+            doubt_unfinished_work(agent)
             _await_senders(agent, host, plan.member.host)
     definition = database.state.get(state_keys.AGENT_DEFINITION)
     if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
@@ -213,23 +213,6 @@ def _match_watched_files(agent: LocalPeer, name: str, folder: str) -> None:
             apply_event(agent, cause, "drop")
             seen = {path: signature for path, signature in seen.items() if path not in paths}
     store.save_files(name, seen)
-
-
-def _doubt_unfinished_work(agent: LocalPeer) -> None:
-    """Leave to the owner every call that the old machine may have made after the copy."""
-    home = agent.home
-    now_ms = agent.clock.wall_ms()
-    # The old machine's clock may have been ahead.
-    home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", now_ms)
-    home.state.put(state_keys.DOUBT_UNTIL, now_ms)
-    if turn := home[TurnStore].get_running_turn():
-        error = "its machine was lost"
-        home[TurnStore].update_turn(turn.id, outcome="failed", ended_at=now_ms, error=error)
-    for call in home[CallStore].list_open():
-        if call.state == "held":
-            save_call(agent, call._replace(reason=MAY_BE_MADE))
-        else:
-            mark_unknown(agent, call._replace(send_count=call.send_count + 1), MAY_BE_MADE)
 
 
 def _await_senders(agent: LocalPeer, host: LocalPeer, lost_machine: str) -> None:

@@ -233,12 +233,10 @@ def pause_agent(peer: LocalPeer, requested_at_ms: int | None = None) -> None:
 
 
 def resume_agent(peer: LocalPeer) -> int:
-    """End a pause, a backoff and a handover. Retry the failed and held causes, and count them."""
+    """End a pause and a backoff. Retry the failed and held causes, and count them."""
     store = peer.home[TurnStore]
     with peer.home.db.atomic(durable=True):
         peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
-        peer.home.state.put_all({state_keys.HANDOVER_TO: None, state_keys.IS_HANDED_OVER: None})
-        peer.home.state.delete(state_keys.IS_FOLDER_RELEASED)
         peer.home.state.delete(state_keys.AGENT_OUTAGE)  # The user may have removed its cause.
         causes = store.list_causes("failed", "held")
         for cause in causes:

@@ -22,7 +22,7 @@ from peer.trust.policy import is_from_owner
 from soma_protocol.messages import Body, Handled, Handover, Item, Note, build_item
 from soma_protocol.records import replace
 
-MAY_BE_MADE = "the agent's previous machine may have made this call already"
+MAY_BE_MADE = "the agent may have made this call already on another machine"
 _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found within this time.
 
 

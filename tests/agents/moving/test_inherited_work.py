@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -16,6 +17,7 @@ from peer.agents.replication.send import send_copies
 from peer.agents.runner.lifecycle import begin_turn
 from peer.agents.snapshots import tracking
 from peer.home.clock import SystemClock
+from peer.interfaces.installation.agents import AddedAgent, finish_move
 from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
 from tests.support import homes
@@ -212,9 +214,54 @@ def test_call_after_an_aborted_move_is_not_repeated_by_the_next(
     with shop.lose_copies():
         shop.server("agent", "resume", "books")
         take_turns(shop.server, refund)
+        [request] = shop.server("approve", "--json").json
+        shop.server("approve", request["id"])
+        send_calls(shop)
+        take_turns(shop.server, refund)
     shop.move()
     take_turns(shop.laptop, refund)
     assert (len(shop.requests), len(shop.laptop("approve", "--json").json)) == (1, 1)
+
+
+@pytest.mark.parametrize("target", ["books", "--all"])
+def test_agent_that_is_resumed_during_a_move_repeats_no_call(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, target: str
+) -> None:
+    """HOSTED-13. A machine that has not yet heard of a finished move is in the same state."""
+
+    def resume_and_finish(*arguments: Any, **options: Any) -> AddedAgent:
+        shop.server("agent", "resume", target)
+        take_turns(shop.server, refund)
+        send_calls(shop)
+        return finish_move(*arguments, **options)
+
+    approve_call(shop)
+    shop.ask("Refund.")
+    monkeypatch.setattr("peer.interfaces.cli.commands.agent.move.finish_move", resume_and_finish)
+    assert shop.move(living=shop.server)["copy"]["is_final"]
+    take_turns(shop.laptop, refund)
+    assert [request["path"] for request in shop.requests] == ["/refunds"]
+
+
+def test_agent_that_is_kept_after_a_handover_asks_only_about_earlier_work(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """HOSTED-13."""
+    shop.ask("Refund.")
+    abort = Mock(side_effect=SomaError("aborted"))
+    monkeypatch.setattr("peer.interfaces.cli.commands.agent.move.restore_agent", abort)
+    shop.move(living=shop.server, code=1)
+    shop.server("agent", "resume", "books")
+    [briefing] = take_turns(shop.server, refund)
+    assert (briefing.causes[0].may_be_begun, shop.requests) == (True, [])
+    [request] = shop.server("approve", "--json").json
+    shop.server("approve", request["id"])
+    send_calls(shop)
+    take_turns(shop.server, refund)
+    shop.ask("Refund another.")
+    shop.server("agent", "resume", "books")
+    take_turns(shop.server, refund)
+    assert len(shop.requests) == 2
 
 
 def test_muted_sender_stays_muted_after_a_move(shop: Shop) -> None:

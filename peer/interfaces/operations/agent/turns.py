@@ -11,6 +11,7 @@ from typing import Annotated
 from peer.agents.connections.store import CALL
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
+from peer.agents.moving.doubt import end_handover
 from peer.agents.replication.copies import AgentCopy, view_copy
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.replication.status import find_current_copy
@@ -242,6 +243,8 @@ def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> 
     if not is_all and (line := _control_remote_agent(peer, name, "resume")):
         return Result([{"name": name}], [line])
     agents = _open_agents(peer, name, is_all=is_all)
+    for agent in agents:
+        end_handover(agent)
     counts = {agent.name: resume_agent(agent) for agent in agents}
     _announce(agents)
     reasons = {agent.name: agent.reason for agent in list_agents(peer)}
