@@ -23,6 +23,7 @@ from peer.home.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.home.storage.paths import (
     is_git_url,
     is_nats_url,
+    is_url,
 )
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
@@ -152,11 +153,11 @@ def fetch_marker(path: str, home: str | None = None) -> bytes:
     """Read `NETWORK.json` from the shared folder at `path`; `home` is as for `open_share`.
 
     Raises:
-        ShareError: The file cannot be read within the default timeout.
+        ShareError: The file cannot be read in time.
     """
     read = partial(steward_documents.fetch_marker, open_share(path, "reader", home=home))
-    # A first fetch may take long, and git's transfers have their own timeout.
-    return read() if is_git_url(path) else call_with_timeout(read)
+    # Only a drive has no timeout of its own. A first git fetch or a NATS election may take long.
+    return read() if is_url(path) else call_with_timeout(read)
 
 
 MAX_STALL_MS = 60_000

@@ -37,7 +37,9 @@ if TYPE_CHECKING:
     from nats.aio.subscription import Subscription
 
 T = TypeVar("T")
-RETRY_TIMEOUT_S = 8.0  # Long enough for the servers to elect a new leader.
+# A round of a leader election takes up to 9 s (`maxElectionTimeoutDefault` in nats-server's
+# `raft.go`). This allows for two rounds, and for a request that is lost just before they end.
+RETRY_TIMEOUT_S = 22.0
 REQUEST_TIMEOUT_S = 3.0  # After this, a request is considered lost and is resent.
 _STORE_DELAYS_S = (0, 0.01, 0.03, 0.1, 0.3, 1, 2, 5)  # Between checks that a write was stored.
 _MAX_AWAITED_WRITES = 64

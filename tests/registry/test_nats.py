@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 import shutil
@@ -15,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.home.shared_folder import fetch_marker
 from soma_protocol.errors import ShareError, ShareFullError, SpecialFileError
 from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import NatsRequest, get_connection
@@ -357,6 +359,30 @@ def test_unreachable_nats_server_and_missing_stream_have_different_errors(tmp_pa
     missing = kay("join", get_shared_server().share_url("nowhere"), "--name", "ada", code=5).stderr
     assert "stream" not in unreachable
     assert "stream name" in missing
+
+
+@pytest.mark.integration
+def test_network_is_found_although_requests_are_lost_for_a_whole_election(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    url = get_shared_server().share_url("election")
+    NatsShare.create(url).write("NETWORK.json", b"{}")
+    nats = pytest.importorskip("nats")
+    request = nats.NATS.request
+    remaining_s = 10.0  # NATS starts an election up to nine seconds after the leader's death.
+
+    async def request_without_leader(
+        client: object, subject: str, data: bytes, timeout_s: float, **options: object
+    ) -> object:
+        nonlocal remaining_s
+        if remaining_s > 0:
+            remaining_s -= timeout_s
+            await asyncio.sleep(timeout_s)
+            raise nats.errors.TimeoutError
+        return await request(client, subject, data, timeout_s, **options)
+
+    monkeypatch.setattr(nats.NATS, "request", request_without_leader)
+    assert fetch_marker(url) == b"{}"
 
 
 @pytest.mark.slow
