@@ -458,8 +458,8 @@ def _format_connections(peer: LocalPeer, connections: Sequence[Connection]) -> I
     for connection in connections:
         kind = f"the HTTP API at {connection.url}" if connection.url else "an MCP server"
         allowed = ", ".join(list_allowed_targets(peer, connection)) or "nothing"
-        reads = "GET and HEAD are free. " if connection.url else ""
-        yield f"{connection.name}: {kind}. {reads}Allowed without approval: {allowed}."
+        label = "GET and HEAD are free. Also allowed" if connection.url else "Allowed"
+        yield f"{connection.name}: {kind}. {label} without approval: {allowed}."
         if connection.description:
             yield quote_request(connection.description)
 

@@ -29,7 +29,7 @@ _NOT_RESENT = (
     " sent again, because the owner has decided so or it was withdrawn"
 )
 _DESCRIPTIONS: dict[CallState, str] = {
-    "held": "It has not been made, and waits for the owner's approval",
+    "held": "This machine has not made it, and it waits for the owner's approval",
     "approved": "The owner has approved it, and it is about to be made",
     "sending": "It has been sent, and the reply has not come yet",
     "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",

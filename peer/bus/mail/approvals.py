@@ -47,6 +47,10 @@ from soma_protocol.records import replace
 MAX_REQUEST_BYTES = 36_000  # In base64 and with the IDs of all others, it fits into one item.
 RESEND_DAYS = 7  # A message can expire while its recipient is off.
 _PREVIEW_CHARS = 2_000
+_ALREADY_CLOSED = (
+    "it was already decided or withdrawn. If you have just replaced or restored this machine, "
+    "this may be a copy of a decision that did take effect"
+)
 _SENT = "sent"  # The state of a copy whose decision is on its way.
 
 
@@ -303,7 +307,7 @@ def apply_received_decisions(peer: LocalPeer) -> None:
                     _save_decisions(peer, [entry | {"is_begun": True}, *entries[index + 1 :]])
                 failure = _try_decision(peer, request, decision)
             else:
-                failure = "" if entry.get("is_begun") else "it was already decided or withdrawn"
+                failure = "" if entry.get("is_begun") else _ALREADY_CLOSED
         with peer.home.transaction():
             _save_decisions(peer, entries[index + 1 :])
             if failure:
