@@ -55,13 +55,12 @@ from peer.membership.join import (
     ensure_identity,
     leave_network,
     register_peer,
+    require_writable_folder,
     verify_network,
 )
 from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession
 from peer.platform.deletion import delete_tree
-from peer.platform.shell import quote_argument
-from peer.platform.system import get_user_id
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
 from peer.trust.governance.refresh import refresh_documents
@@ -405,13 +404,9 @@ def claim_shared_folder(host: LocalPeer, name: str) -> None:
     path = os.path.join(directory, layout.peer_folder(name))
     if not os.path.isdir(path) or os.access(path, os.W_OK):
         return
-    try:
+    with suppress(ShareDeniedError):
         shared_folder.set_aside(directory, layout.peer_folder(name), host.entropy)
-    except ShareDeniedError as error:
-        raise ShareDeniedError(
-            f"the directory of {name} in the shared folder belongs to another account",
-            f"run `sudo chown -R {get_user_id()} {quote_argument(path)}`, and repeat this",
-        ) from error
+    require_writable_folder(host.identity.share, name)
     peer_folder.ensure_peer_folders(host.share, name)
 
 

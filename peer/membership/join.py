@@ -29,6 +29,7 @@ from peer.home.storage.paths import (
     DATABASE_FILE,
     Identity,
     get_identity_dir,
+    get_share_directory,
     is_git_url,
     is_url,
     list_identities,
@@ -48,6 +49,7 @@ from peer.membership.stewards.signing import SigningSession
 from peer.membership.tickets import build_request
 from peer.platform.deletion import delete_tree
 from peer.platform.shell import quote_argument
+from peer.platform.system import get_user_id
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.pinning import (
     check_pinned_root,
@@ -62,6 +64,7 @@ from soma_protocol import limits, names
 from soma_protocol.errors import (
     HomeError,
     RuleError,
+    ShareDeniedError,
     ShareError,
     ShareUnavailableError,
     SomaError,
@@ -73,7 +76,7 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
-from soma_registry import peer_folder, steward_documents
+from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
@@ -215,6 +218,8 @@ def join_network(
     roster = network.roster
     if not rekey:
         _check_name_available(home, network.identity.share, share, roster, name, roster.network)
+    # A peer that is left behind could become the default of the user's commands.
+    require_writable_folder(network.identity.share, name)
     identity, folder = ensure_identity(home, network, entropy, for_link=for_link)
     signer = keys.load_key(folder)
     with closing(create_database(folder, network, clock, entropy)) as database:
@@ -237,6 +242,17 @@ def join_network(
         admit_command=_build_admit_command(roster, name, signer.key, fingerprint),
         warning=network.warning,
     )
+
+
+def require_writable_folder(share_path: str, name: str) -> None:
+    """Raise `ShareDeniedError` if a peer has a shared directory that this account cannot write."""
+    if directory := get_share_directory(share_path):
+        path = os.path.join(directory, layout.peer_folder(name))
+        if os.path.isdir(path) and not os.access(path, os.W_OK):
+            raise ShareDeniedError(
+                f"this account cannot write the directory of {name} in the shared folder",
+                f"run `sudo chown -R {get_user_id()} {quote_argument(path)}`, and repeat this",
+            )
 
 
 def verify_network(

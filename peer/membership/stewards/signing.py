@@ -29,7 +29,7 @@ from peer.membership.stewards.roster_keys import attach_cluster_key, is_encrypte
 from peer.membership.stewards.store import DocumentArchive, load_first_root
 from peer.membership.stewards.texts import TextKeys
 from peer.trust.governance.quotas import StewardQuota
-from peer.trust.governance.relocation import find_new_location, relocate_stewards
+from peer.trust.governance.relocation import find_local_share, find_new_location, relocate_stewards
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import (
     HomeError,
@@ -144,8 +144,9 @@ class SigningSession:
             return False
         assert isinstance(newest.body, Roster)
         roster = catalog.trust.resolve_location(newest.body)
+        localized = replace(roster, share=find_local_share(self.home, self.identity, roster.share))
         try:
-            location = find_new_location(self.identity, roster, self.entropy, self.home)
+            location = find_new_location(self.identity, localized, self.entropy, self.home)
         except ShareUnavailableError:
             if not self.allow_offline:
                 raise

@@ -180,6 +180,13 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
         HomeError: The copy is damaged or unreadable. Nothing was installed.
     """
     copies = [*Path(source).glob("identity.json"), *Path(source).glob("*/identity.json")]
+    if not copies:  # `glob` skips the directories that it cannot read.
+        for path in (Path(source), *Path(source).glob("*")):
+            if os.path.isdir(path) and not os.access(path, os.R_OK | os.X_OK):
+                raise HomeError(
+                    f"no backup was found, but this account cannot read {path}",
+                    "if the backup is in there, take ownership of it with `sudo chown -R`",
+                )
     if len(copies) != 1:
         raise UsageError(
             f"{source} holds {'several backups' if copies else 'no backup'} of a steward's key",

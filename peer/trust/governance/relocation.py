@@ -60,6 +60,20 @@ def find_new_location(
     return NewLocation(identity.with_share(destination, destination), share)
 
 
+def find_local_share(home: str, steward: Identity, announced_share: str | None) -> str | None:
+    """Return this machine's path for a location that a steward has not followed yet.
+
+    Each machine may mount a drive elsewhere, and only a peer is told the path when it joins.
+    Without such a peer, or once the steward has followed, the result is `announced_share`.
+    """
+    if announced_share not in (None, steward.announced_share, steward.share):
+        wanted = (steward.network, steward.cluster, announced_share)
+        for _, peer in list_identities(home, "peers", errors=[]):
+            if (peer.network, peer.cluster, peer.announced_share) == wanted:
+                return peer.share
+    return announced_share
+
+
 def relocate_stewards(home: str, previous: Identity, new_path: str) -> None:
     """Point the local stewards that used a moved shared folder to its new location.
 

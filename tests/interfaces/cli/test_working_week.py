@@ -1,4 +1,4 @@
-"""An owner with several machines or sites is told where mail is, and when it is dropped."""
+"""An owner with several machines or sites finds their mail, and recovers from a lost machine."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.home.storage.paths import list_identities
+from peer.membership.stewards.steward_keys import restore_steward
+from soma_protocol.errors import HomeError, UsageError
 from tests.support.agent_machines import Machine, create_laptop
 
 pytestmark = pytest.mark.costly
@@ -76,3 +79,46 @@ def test_move_off_the_first_machine_prints_a_revocation_that_runs(
     moved = server("agent", "move", "books", directory, "--yes", "--json").json
     assert moved["reports_to"] == "kay"
     server(*moved["revoke_command"].split()[1:])
+
+
+@pytest.mark.parametrize("is_restored_first", [True, False])
+def test_restored_steward_uses_the_local_path_of_a_moved_folder(
+    laptop: Machine, tmp_path: Path, is_restored_first: bool
+) -> None:
+    laptop("steward", "backup", str(tmp_path / "usb"))
+    options = ("--mine", "--move-to", str(tmp_path / "drive"), "--json")
+    code = laptop("member", "invite", "server", *options).json["code"]
+    mount = (tmp_path / "drive").rename(tmp_path / "mount")
+    server = Machine(tmp_path / "server")
+    server.base.mkdir()
+    steps = [
+        ("join", str(mount), "--code", code, "--every", "never"),
+        ("steward", "restore", str(tmp_path / "usb"), "--network", str(mount)),
+    ]
+    for step in reversed(steps) if is_restored_first else steps:
+        server(*step)
+    server("charter", "goal", "add", "sales", "Sell teapots.")
+    mount.rename(tmp_path / "drive")
+    laptop("tick")
+    assert "Sell teapots." in laptop("charter", "show", "--json").stdout
+
+
+def test_unreadable_backup_is_not_reported_as_missing(
+    laptop: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "usb/private").mkdir(parents=True)
+    with pytest.raises(UsageError):
+        restore_steward(str(laptop.home), str(tmp_path / "usb"), None)
+    for name in ("usb", "private"):
+        monkeypatch.setattr("os.access", lambda path, _, name=name: Path(path).name != name)
+        with pytest.raises(HomeError):
+            restore_steward(str(laptop.home), str(tmp_path / "usb"), None)
+
+
+def test_join_into_the_directory_of_another_account_leaves_no_peer(
+    laptop: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = laptop.invite("server", "--mine")
+    monkeypatch.setattr("os.access", lambda path, *_, **__: Path(path).name != "kay")
+    server("join", str(laptop.share), "--name", "kay", "--rekey", "--every", "never", code=5)
+    assert [peer.name for _, peer in list_identities(str(server.home), "peers")] == ["server"]
