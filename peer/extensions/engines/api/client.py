@@ -143,10 +143,7 @@ class ModelClient:
         """
         delays_ms = list(_RETRY_DELAYS_MS)
         if not self._has_inspected_server:
-            self._has_inspected_server = True
-            self._model = self._model or self._select_only_model()
-            if self._provider.is_local and self._provider.format == "openai":
-                self._check_template()
+            self._inspect_server()
         while True:
             request = self._build_request(messages, tools)
             response, body = self._fetch_response(request)
@@ -168,6 +165,14 @@ class ModelClient:
             if not delays_ms or not is_brief:
                 raise error
             sleep_ms(max(delays_ms.pop(0), wait_ms))
+            if status == HTTPStatus.SERVICE_UNAVAILABLE:
+                self._inspect_server()  # While llama.cpp loads its model, it refuses lookups too.
+
+    def _inspect_server(self) -> None:
+        self._has_inspected_server = True
+        self._model = self._model or self._select_only_model()
+        if self._provider.is_local and self._provider.format == "openai":
+            self._check_template()
 
     def _fetch_response(self, request: Json) -> tuple[HttpResponse, Json]:
         """Return a response and its body, streamed or not. An incomplete one has only an error."""

@@ -190,6 +190,18 @@ def test_turn_asks_a_local_model_without_tool_support_only_once(agent: AgentRun)
     assert "search_files" in request["messages"][0]["content"]
 
 
+def test_local_server_is_inspected_again_after_it_has_loaded_its_model(agent: AgentRun) -> None:
+    def respond(request: object) -> Response:
+        if "/props" in agent.pages:
+            return build_reply("Refunded.")
+        agent.pages["/props"] = {"chat_template_caps": {"supports_tools": False}}
+        return build_error(503, "Loading model")
+
+    agent.is_task = False
+    assert agent.run(respond).answer == f"Refunded.\n{NO_ACTION_REMARK}"
+    assert "search_files" in agent.requests[-1]["messages"][0]["content"]
+
+
 def test_schema_of_calls_is_sent_as_response_format_until_it_is_rejected(
     agent: AgentRun,
 ) -> None:
