@@ -10,18 +10,19 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 
 
-def end_handover(agent: LocalPeer) -> None:
-    """Keep an agent on its old machine, if it was asked to move.
+def end_handover(agent: LocalPeer) -> bool:
+    """Keep an agent on its old machine, and return whether it had already sent a final copy.
 
     A machine with the final copy makes the calls for its work unasked. This one cannot know whether
     that move has been given up, so it takes on the doubt.
     """
     state = agent.home.state
     with agent.home.transaction():
-        if state.has(state_keys.IS_HANDED_OVER):
+        if is_handed_over := state.has(state_keys.IS_HANDED_OVER):
             doubt_unfinished_work(agent)
         state.put_all({state_keys.HANDOVER_TO: None, state_keys.IS_HANDED_OVER: None})
         state.delete(state_keys.IS_FOLDER_RELEASED)
+    return is_handed_over
 
 
 def doubt_unfinished_work(agent: LocalPeer) -> None:

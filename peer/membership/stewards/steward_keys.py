@@ -32,6 +32,8 @@ from peer.membership.stewards.delegation import RootChange, get_offline_name, si
 from peer.membership.stewards.signing import SigningSession
 from peer.membership.stewards.store import FolderArchive
 from peer.platform.drives import is_inside
+from peer.platform.shell import quote_argument
+from peer.platform.system import get_user_id
 from peer.platform.temporary import open_temporary_directory
 from peer.trust.governance.pinning import check_pinned_root
 from peer.trust.governance.root_chain import fetch_root_chain
@@ -185,7 +187,8 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
             if os.path.isdir(path) and not os.access(path, os.R_OK | os.X_OK):
                 raise HomeError(
                     f"no backup was found, but this account cannot read {path}",
-                    "if the backup is in there, take ownership of it with `sudo chown -R`",
+                    "if the backup is in there, run "
+                    f"`sudo chown -R {get_user_id()} {quote_argument(str(path))}`",
                 )
     if len(copies) != 1:
         raise UsageError(

@@ -61,10 +61,10 @@ def find_new_location(
 
 
 def find_local_share(home: str, steward: Identity, announced_share: str | None) -> str | None:
-    """Return this machine's path for a location that a steward has not followed yet.
+    """Return this machine's path for the announced location of a steward's shared folder.
 
     Each machine may mount a drive elsewhere, and only a peer is told the path when it joins.
-    Without such a peer, or once the steward has followed, the result is `announced_share`.
+    Without such a peer, or if the steward knows the location, the result is `announced_share`.
     """
     if announced_share not in (None, steward.announced_share, steward.share):
         wanted = (steward.network, steward.cluster, announced_share)

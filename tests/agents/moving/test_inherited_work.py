@@ -251,7 +251,7 @@ def test_agent_that_is_kept_after_a_handover_asks_only_about_earlier_work(
     abort = Mock(side_effect=SomaError("aborted"))
     monkeypatch.setattr("peer.interfaces.cli.commands.agent.move.restore_agent", abort)
     shop.move(living=shop.server, code=1)
-    shop.server("agent", "resume", "books")
+    assert "books" in shop.server("agent", "resume", "books").stderr
     [briefing] = take_turns(shop.server, refund)
     assert (briefing.causes[0].may_be_begun, shop.requests) == (True, [])
     [request] = shop.server("approve", "--json").json
@@ -259,7 +259,7 @@ def test_agent_that_is_kept_after_a_handover_asks_only_about_earlier_work(
     send_calls(shop)
     take_turns(shop.server, refund)
     shop.ask("Refund another.")
-    shop.server("agent", "resume", "books")
+    assert not shop.server("agent", "resume", "books").stderr
     take_turns(shop.server, refund)
     assert len(shop.requests) == 2
 

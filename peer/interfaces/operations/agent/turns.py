@@ -243,17 +243,20 @@ def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> 
     if not is_all and (line := _control_remote_agent(peer, name, "resume")):
         return Result([{"name": name}], [line])
     agents = _open_agents(peer, name, is_all=is_all)
-    for agent in agents:
-        end_handover(agent)
+    warnings = [
+        f"{agent.name} was being moved, and another machine may make its calls too; "
+        "approve them here only if that move has failed"
+        for agent in filter(end_handover, agents)
+    ]
     counts = {agent.name: resume_agent(agent) for agent in agents}
     _announce(agents)
     reasons = {agent.name: agent.reason for agent in list_agents(peer)}
     rows = [
         {"name": name, "retried": count, "reason": reasons[name]} for name, count in counts.items()
     ]
-    return Result(
-        rows, map(_format_resumed, rows), _list_left_out(peer, "resume") if is_all else []
-    )
+    if is_all:
+        warnings += _list_left_out(peer, "resume")
+    return Result(rows, map(_format_resumed, rows), warnings)
 
 
 def _list_left_out(host: LocalPeer, action: ControlAction) -> list[str]:
