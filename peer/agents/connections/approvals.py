@@ -139,16 +139,14 @@ def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appro
         text = f"{text[:MAX_HELD_CHARS]}\n[{len(text) - MAX_HELD_CHARS} more characters]"
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
-        summary = (
-            f"{agent.name} got no reply from {call.connection}, and asks to send the call AGAIN"
-        )
+        summary = f"{agent.name} may have sent this to {call.connection}, and asks to send it AGAIN"
     request = build_request(
         host,
         CALL,
         f"{agent.name}/{call.id}",
         summary,
         text,
-        content=[call.connection_digest, call.send_count],
+        content=[call.connection_digest, call.send_count, call.reason],
         details={} if call.reason else {"lasting": _describe_scope(call)},
         agent=agent.name,
     )
@@ -203,7 +201,9 @@ class CallApprovals(ApprovalKind):
 
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredCall, Approval]]:
         for agent in iter_hosted_agents(self.peer):
-            for call in agent.home[CallStore].list_open():
+            # Until a moved agent is admitted, its old machine may ask about the same calls.
+            is_moving = agent.home.state.has(state_keys.DOUBT_AWAITS_ADMISSION)
+            for call in [] if is_moving else agent.home[CallStore].list_open():
                 if call.state in ("held", "unknown") and not find_withdrawal_reason(agent, call):
                     yield agent, call, _build_request(self.peer, agent, call)
             for call in {

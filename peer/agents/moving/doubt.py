@@ -37,6 +37,6 @@ def doubt_unfinished_work(agent: LocalPeer) -> None:
         home[TurnStore].update_turn(turn.id, outcome="failed", ended_at=now_ms, error=error)
     for call in home[CallStore].list_open():
         if call.state == "held":
-            save_call(agent, call._replace(reason=MAY_BE_MADE))
+            save_call(agent, call._replace(reason=MAY_BE_MADE, is_announced=False))
         else:
             mark_unknown(agent, call._replace(send_count=call.send_count + 1), MAY_BE_MADE)

@@ -16,6 +16,7 @@ from peer.agents.connections.calls import open_transport, send_approved_calls
 from peer.agents.replication.send import send_copies
 from peer.agents.runner.lifecycle import begin_turn
 from peer.agents.snapshots import tracking
+from peer.agents.turns.succession import MAY_BE_MADE
 from peer.home.clock import SystemClock
 from peer.interfaces.installation.agents import AddedAgent, finish_move
 from soma_protocol import DAY_MS
@@ -262,6 +263,30 @@ def test_agent_that_is_kept_after_a_handover_asks_only_about_earlier_work(
     assert not shop.server("agent", "resume", "books").stderr
     take_turns(shop.server, refund)
     assert len(shop.requests) == 2
+
+
+@pytest.mark.parametrize("is_resumed", [True, False])
+def test_held_call_that_comes_into_doubt_is_asked_about_again(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, is_resumed: bool
+) -> None:
+    """HOSTED-13. The earlier request, such as a button on a phone, had no warning."""
+    shop.ask("Cancel.")
+    take_turns(shop.server, cancel_order)
+    [earlier] = shop.server("approve", "--json").json
+    with monkeypatch.context() as patch:
+        abort = Mock(side_effect=SomaError("aborted"))
+        patch.setattr("peer.interfaces.installation.agents.admit_peer", abort)
+        shop.move(living=shop.server, code=1)
+    if is_resumed:
+        shop.server("agent", "resume", "books")
+    else:
+        shop.laptop("member", "admit", "books")
+    shop.sync()
+    shop.sync()
+    [request] = shop.laptop("approve", "--json").json
+    assert request["from"] == ("server" if is_resumed else "kay")
+    assert request["id"] != earlier["id"]
+    assert MAY_BE_MADE in request["notes"]
 
 
 def test_muted_sender_stays_muted_after_a_move(shop: Shop) -> None:

@@ -244,8 +244,8 @@ def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> 
         return Result([{"name": name}], [line])
     agents = _open_agents(peer, name, is_all=is_all)
     warnings = [
-        f"{agent.name} was being moved, and another machine may make its calls too; "
-        "approve them here only if that move has failed"
+        f"{agent.name} was being moved; unless that move has failed, pause it and approve nothing "
+        "here, or two machines may make the same call"
         for agent in filter(end_handover, agents)
     ]
     counts = {agent.name: resume_agent(agent) for agent in agents}
