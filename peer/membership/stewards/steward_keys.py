@@ -20,6 +20,7 @@ from peer.home.storage.location import check_home_location, require_outside_shar
 from peer.home.storage.paths import (
     Identity,
     get_identity_dir,
+    get_identity_dir_name,
     list_identities,
     make_private_folder,
     normalize_share_path,
@@ -183,7 +184,8 @@ def restore_steward(home: str, source: str, share: str | None) -> Identity:
     """
     copies = [*Path(source).glob("identity.json"), *Path(source).glob("*/identity.json")]
     if not copies:  # `glob` skips the directories that it cannot read.
-        for path in (Path(source), *Path(source).glob("*")):
+        backup_pattern = get_identity_dir_name("*@*", "?" * 8)
+        for path in (Path(source), *Path(source).glob(backup_pattern)):
             if os.path.isdir(path) and not os.access(path, os.R_OK | os.X_OK):
                 raise HomeError(
                     f"no backup was found, but this account cannot read {path}",

@@ -106,12 +106,13 @@ def test_restored_steward_uses_the_local_path_of_a_moved_folder(
 def test_unreadable_backup_is_not_reported_as_missing(
     laptop: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "usb/private").mkdir(parents=True)
-    with pytest.raises(UsageError):
-        restore_steward(str(laptop.home), str(tmp_path / "usb"), None)
-    for name in ("usb", "private"):
+    [(folder, _)] = list_identities(str(laptop.home), "stewards")
+    backup = Path(folder).name
+    for name in (backup, "lost+found"):
+        (tmp_path / "usb" / name).mkdir(parents=True)
+    for name, error in {"usb": HomeError, backup: HomeError, "lost+found": UsageError}.items():
         monkeypatch.setattr("os.access", lambda path, _, name=name: Path(path).name != name)
-        with pytest.raises(HomeError):
+        with pytest.raises(error):
             restore_steward(str(laptop.home), str(tmp_path / "usb"), None)
 
 
