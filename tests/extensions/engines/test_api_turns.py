@@ -80,4 +80,4 @@ def test_answer_is_marked_if_a_model_without_tool_support_has_not_acted(
 ) -> None:
     rejection = build_error(400, "this model does not support tools")
     event = agent.run(respond_in_order(rejection, *map(build_reply, replies)))
-    assert event.answer.splitlines() == [replies[-1]] + [NO_ACTION_REMARK] * is_marked
+    assert event.answer.splitlines() == [NO_ACTION_REMARK] * is_marked + [replies[-1]]

@@ -138,7 +138,7 @@ class ApiAgent:
             return text
         if self._log.started_call_ids or _RESERVED_TEXT.fullmatch(text):
             return text
-        return f"{text}\n{NO_ACTION_REMARK}"
+        return f"{NO_ACTION_REMARK}\n{text}"  # A preview shows only the first lines.
 
     def _request_usable_reply(self) -> Message:
         """Return a complete reply, asking again after one that is truncated or empty."""

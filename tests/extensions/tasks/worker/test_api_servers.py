@@ -185,7 +185,7 @@ def test_turn_asks_a_local_model_without_tool_support_only_once(agent: AgentRun)
     agent.is_task = False
     agent.pages["/props"] = {"chat_template_caps": {"supports_tools": False}}
     reply = (200, build_reply("14 euros")[1] | {"timings": {}})
-    assert agent.run(respond_in_order(reply)).answer == f"14 euros\n{NO_ACTION_REMARK}"
+    assert agent.run(respond_in_order(reply)).answer == f"{NO_ACTION_REMARK}\n14 euros"
     [request] = agent.requests
     assert "search_files" in request["messages"][0]["content"]
 
@@ -198,7 +198,7 @@ def test_local_server_is_inspected_again_after_it_has_loaded_its_model(agent: Ag
         return build_error(503, "Loading model")
 
     agent.is_task = False
-    assert agent.run(respond).answer == f"Refunded.\n{NO_ACTION_REMARK}"
+    assert agent.run(respond).answer == f"{NO_ACTION_REMARK}\nRefunded."
     assert "search_files" in agent.requests[-1]["messages"][0]["content"]
 
 
