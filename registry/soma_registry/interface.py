@@ -64,7 +64,7 @@ Errors (see `soma_protocol.errors`)
             SpecialFileError MUST be raised if a parent is not a folder, or if the final component
             has the wrong type.
             If the root is missing, every operation MUST raise ShareUnavailableError and MUST NOT
-            create it. (NATS: servers without a leader for 8 s count as missing.)
+            create it. (NATS: servers without a leader for 22 s count as missing.)
             Lack of space or quota MUST raise ShareFullError, lack of permission or a read-only
             drive ShareDeniedError, and any other drive error ShareUnavailableError. (git: always
             ShareUnavailableError, because a refusal never concerns a single path.)
