@@ -167,6 +167,28 @@ def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall)
     return replace(request, state="approved", notes=(note,))
 
 
+def _list_undecided_calls(agent: LocalPeer) -> list[StoredCall]:
+    return [
+        call
+        for call in agent.home[CallStore].list_open()
+        if call.state in ("held", "unknown") and not find_withdrawal_reason(agent, call)
+    ]
+
+
+def _is_moving(agent: LocalPeer) -> bool:
+    """Return whether a moved agent awaits admission, so that its old machine may still ask."""
+    return agent.home.state.has(state_keys.DOUBT_AWAITS_ADMISSION)
+
+
+def list_moving_agents_with_calls(host: LocalPeer) -> list[str]:
+    """Return the names of the agents whose undecided calls are not listed until a move ends."""
+    return [
+        agent.name
+        for agent in iter_hosted_agents(host)
+        if _is_moving(agent) and _list_undecided_calls(agent)
+    ]
+
+
 class CallApprovals(ApprovalKind):
     """The calls of a peer's agents that wait for the owner, and the approvals for good."""
 
@@ -201,11 +223,8 @@ class CallApprovals(ApprovalKind):
 
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredCall, Approval]]:
         for agent in iter_hosted_agents(self.peer):
-            # Until a moved agent is admitted, its old machine may ask about the same calls.
-            is_moving = agent.home.state.has(state_keys.DOUBT_AWAITS_ADMISSION)
-            for call in [] if is_moving else agent.home[CallStore].list_open():
-                if call.state in ("held", "unknown") and not find_withdrawal_reason(agent, call):
-                    yield agent, call, _build_request(self.peer, agent, call)
+            for call in [] if _is_moving(agent) else _list_undecided_calls(agent):
+                yield agent, call, _build_request(self.peer, agent, call)
             for call in {
                 _describe_scope(call): call for call in list_lasting_approvals(agent)
             }.values():

@@ -277,13 +277,16 @@ def test_held_call_that_comes_into_doubt_is_asked_about_again(
         abort = Mock(side_effect=SomaError("aborted"))
         patch.setattr("peer.interfaces.installation.agents.admit_peer", abort)
         shop.move(living=shop.server, code=1)
+    assert "books" in shop.laptop("approve", "--json").stderr
     if is_resumed:
         shop.server("agent", "resume", "books")
     else:
         shop.laptop("member", "admit", "books")
     shop.sync()
     shop.sync()
-    [request] = shop.laptop("approve", "--json").json
+    listing = shop.laptop("approve", "--json")
+    assert bool(listing.stderr) == is_resumed  # The unfinished move remains on the laptop.
+    [request] = listing.json
     assert request["from"] == ("server" if is_resumed else "kay")
     assert request["id"] != earlier["id"]
     assert MAY_BE_MADE in request["notes"]

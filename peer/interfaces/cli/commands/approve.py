@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import click
 
+from peer.agents.connections.approvals import list_moving_agents_with_calls
 from peer.agents.connections.store import CALL
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli.arguments import TextCommand, reason_option
@@ -87,6 +88,11 @@ def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool)
                     yield f"    to approve {output.sanitize_line(scope)}, run `{command}`"
 
     output.print_result(invocation, approvals, format_lines)
+    for name in list_moving_agents_with_calls(peer):
+        output.print_warning(
+            f"the waiting calls of {name} are not listed, because its move is unfinished; "
+            f"to finish it, run `peer member admit {name}`, then `peer tick --all`"
+        )
 
 
 def format_approval(approval: Approval, *, is_preview: bool = False) -> Iterator[str]:
