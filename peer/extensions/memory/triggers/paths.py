@@ -94,6 +94,8 @@ def list_cited_paths(text: str) -> list[str]:
     Words such as "and/or" are included, because they match no file.
     """
     words = text.replace("](", " ").translate(_WORD_BREAKS).replace("`", " ` ").split()
+    # Most words have only letters, and inspecting them would take most of the time.
+    words = [word for word in words if not word.isalpha() or word in _PLAIN_FILES]
     paths = dict.fromkeys(filter(_looks_like_path, map(_strip_punctuation, words)))
     return list(paths)[:MAX_CITED_PATHS]
 
