@@ -5,7 +5,7 @@ WORKERS ?= 2
 # Integration tests wait for subprocesses or I/O, so they use more processes than there are cores.
 TESTERS ?= 3
 SEEDS   ?= 100
-# The test files or directories to run, for example TESTS=tests/extensions/tasks.
+# The test files or directories to run, for example TESTS=tests/coding/tasks.
 TESTS   ?= tests
 # The extensions that `make test-without` removes: all, leaves or a name.
 REMOVE  ?= all
@@ -33,16 +33,16 @@ INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
 EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory/test_vectors.py tests/contract \
-               tests/extensions/code/contract \
+               tests/coding/code/contract \
                tests/extensions/memory/test_semantic_search.py \
                tests/extensions/memory/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
-               tests/extensions/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
+               tests/coding/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
                tests/interfaces/mcp \
                tests/extensions/chat/test_notifications.py
 
 LAB           := tests/windows/lab.sh
 WINDOWS_TESTS := tests/platform tests/protocol tests/home/storage tests/contract tests/windows \
-                 tests/extensions/code/contract tests/extensions/tasks/windows tests/extensions/code/windows
+                 tests/coding/code/contract tests/coding/tasks/windows tests/coding/code/windows
 
 # Some environments set this, which makes every test subprocess recompile the code.
 unexport PYTHONDONTWRITEBYTECODE
@@ -69,7 +69,7 @@ test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
 test-changed: model  ## Run the tests that your changes can affect, except slow ones; BASE=REV compares with REV
 	$(BIN)/python -m tests.support.harness.changes --base='$(BASE)' --marks='$(MARKS)' --dist worksteal -n $(TESTERS)
 
-test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/extensions/tasks selects
+test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/coding/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
 
 test-extensions: model  ## Run the integration tests that `make test-without` leaves out
@@ -144,8 +144,8 @@ bench: $(BENCH) model nanobot  ## Run the benchmarks
 
 sim: $(DEV) networks  ## Simulate 100 networks, 100 squads, 100 nights and 1,000 workers
 	SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) -m slow \
-	  tests/extensions/code/simulation/test_squads.py tests/extensions/code/simulation/test_night.py \
-	  tests/extensions/code/simulation/test_workers.py
+	  tests/coding/code/simulation/test_squads.py tests/coding/code/simulation/test_night.py \
+	  tests/coding/code/simulation/test_workers.py
 
 networks: $(RUNTIME)  ## Simulate 100 fixed seeds with faults; SEEDS=2000 for more
 	$(BIN)/python -m tests.simulation soak --seeds $(SEEDS) --from 1 --workers $(WORKERS)
@@ -204,7 +204,7 @@ github-api:  ## Install GitHub's API description for the tests of its adapter (n
 	  @octokit/openapi@24.0.0 @octokit/graphql-schema@16.0.0
 
 behaviours: $(DEV) sandbox  ## Run careless, dishonest and honest agents on real packages (needs npm)
-	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/extensions/code/behaviours
+	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/coding/code/behaviours
 
 acceptance: $(DEV) gitea  ## Follow the README as three Unix users with real agents, cron and SSH (as root)
 	@for program in npm tmux bwrap socat rg pipx cron sshd chromedriver cmake go rustup; do command -v $$program >/dev/null || { echo >&2 \

@@ -12,14 +12,14 @@ from pathlib import Path
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, deliver, make_notes, temporary_network
-from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.sessions.runtime.registry import record_activity, register_session
-from peer.extensions.tasks.lifecycle import transitions
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.worker.loop import run_slot
-from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.coding.code.queue.merge_queue import run_merge_queues
+from peer.coding.sessions.runtime.registry import record_activity, register_session
+from peer.coding.tasks.lifecycle import transitions
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.worker.loop import run_slot
+from peer.coding.tasks.worker.methods import make_task_runner
 from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.service.tick.phases import run_tick

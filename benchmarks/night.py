@@ -30,7 +30,7 @@ import psutil
 
 from benchmarks.measure import Target, compare, measure, print_verdict
 from peer import Peer
-from peer.extensions.tasks.storage.store import TaskStore
+from peer.coding.tasks.storage.store import TaskStore
 from peer.platform.programs import find_program
 
 ROUNDS = 3

@@ -177,7 +177,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         patch.setenv("PEER_WORK_AWAKE", "no")
         # Peers that a test builds in memory have the default settings, whatever the environment.
         if "tasks" in EXTENSIONS:
-            target = "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed"
+            target = "peer.coding.tasks.dispatch.launcher.is_inhibitor_installed"
             patch.setattr(target, lambda: False)
         patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         fork_server.get_environment()  # Record it before any test changes it.

@@ -68,7 +68,7 @@ jobs:
       - run: >-
           python -m pytest -n auto --dist worksteal
           tests/platform tests/protocol tests/home/storage tests/contract tests/windows
-          tests/extensions/code/contract tests/extensions/tasks/windows tests/extensions/code/windows
+          tests/coding/code/contract tests/coding/tasks/windows tests/coding/code/windows
 
   install:
     name: Install on ${{ matrix.os }} with Python ${{ matrix.python }}

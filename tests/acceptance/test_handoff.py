@@ -2,7 +2,7 @@
 
 The laptop and the server are separate Unix users who share a git remote. Claude Code, Codex, cron,
 sshd and the sandbox are real. Only the models are scripted. The test runs no tick and changes no
-setting. tests/extensions/handoff/test_crashes.py kills the two commands at many more points.
+setting. tests/coding/handoff/test_crashes.py kills the two commands at many more points.
 """
 
 from __future__ import annotations

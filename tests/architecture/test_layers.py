@@ -125,7 +125,7 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 # The importing module, the import to add to it, and the start of the broken contract's name.
 PLANTED = [
     ("peer.interfaces.cli.errors", "peer.extensions.chat.settings", "Layers of the core"),
-    ("peer.extensions.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
+    ("peer.coding.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
     ("peer.extensions.a2a.tokens", "peer.extensions.engines.settings", "Chat and A2A"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
@@ -134,8 +134,8 @@ PLANTED = [
     ("peer.agents.turns.limits", "peer.service.hooks", "Layers of the core"),
     ("peer.home.storage.key_value", "peer.trust.governance.charter_rules", "Layers of the core"),
     (
-        "peer.extensions.tasks.budgets.limits",
-        "peer.extensions.tasks.dispatch.assign",
+        "peer.coding.tasks.budgets.limits",
+        "peer.coding.tasks.dispatch.assign",
         "Layers of tasks",
     ),
     (
@@ -310,7 +310,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/caller.py": {"_turn_paths"},  # Each thread has its own entry, while it runs a tool.
     "peer/extensions/engines/api/__main__.py": {"open_tool_process"},  # It is local to one job.
     "peer/interfaces/operation.py": {"_operations"},
-    "peer/extensions/tasks/lifecycle/leases.py": {"_decode_capacity"},
+    "peer/coding/tasks/lifecycle/leases.py": {"_decode_capacity"},
     "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
     "peer/home/storage/database.py": {
@@ -318,12 +318,10 @@ ALLOWED_GLOBAL_STATE = {
         "_get_empty_template",
         "_read_extension_scripts",
     },
-    "peer/extensions/tasks/storage/rows.py": {"_decode_column"},
-    "peer/extensions/code/verification/file_names.py": {"_compile_patterns"},
-    "peer/extensions/tasks/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
-    "peer/extensions/tasks/repository/detection.py": {
-        "_detections"
-    },  # By tree and installed programs.
+    "peer/coding/tasks/storage/rows.py": {"_decode_column"},
+    "peer/coding/code/verification/file_names.py": {"_compile_patterns"},
+    "peer/coding/tasks/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
+    "peer/coding/tasks/repository/detection.py": {"_detections"},  # By tree and installed programs.
     "peer/bus/delivery/heartbeat_sections.py": {"load_sections"},
     "peer/home/text.py": {"_get_row_types"},
     "peer/home/item_kinds.py": {"_load_extension_type"},
@@ -331,8 +329,8 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/config/settings.py": {"_build_section"},
     "peer/knowledge/storage/tokenizer.py": {"_compute_stems"},
     "peer/home/git_remote/mirror.py": {"open_mirror"},
-    "peer/extensions/tasks/git/command.py": {"_read_version"},
-    "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
+    "peer/coding/tasks/git/command.py": {"_read_version"},
+    "peer/coding/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
     "peer/extensions/chat/jobs.py": {"_pings", "_started"},
     "peer/interfaces/web/agent.py": {"_read_copied_notes"},  # Keyed by a commit.
     "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.

@@ -33,7 +33,7 @@ RESTRICTED_CALLS = {
     "psutil.Popen": ("ChildProcess", ()),
     "subprocess.Popen": (
         "ChildProcess",
-        ("tests/extensions/tasks/contract/small_agent.py", "tests/support/fork_server.py"),
+        ("tests/coding/tasks/contract/small_agent.py", "tests/support/fork_server.py"),
     ),
     "os.killpg": ("end_process_tree", ("tests/drives/machine.py",)),
     "psutil.process_iter": ("find_processes", ("tests/acceptance/machines.py",)),

@@ -15,12 +15,9 @@ from typing import Any
 import pytest
 
 from peer.bus.delivery.heartbeat_sections import load_sections, validate_sections
-from peer.extensions.chat.wire import TaskNotifier
-from peer.extensions.collective.wire.summary import Summary, Totals
-from peer.extensions.collective.wire.voting import Proposal, Vote
-from peer.extensions.sessions.wire import AnnouncedSession
-from peer.extensions.tasks.wire.heartbeat import Capacity
-from peer.extensions.tasks.wire.task_messages import (
+from peer.coding.sessions.wire import AnnouncedSession
+from peer.coding.tasks.wire.heartbeat import Capacity
+from peer.coding.tasks.wire.task_messages import (
     Assignment,
     AttemptRecord,
     NoteRecord,
@@ -31,6 +28,9 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskState,
     TaskSubmission,
 )
+from peer.extensions.chat.wire import TaskNotifier
+from peer.extensions.collective.wire.summary import Summary, Totals
+from peer.extensions.collective.wire.voting import Proposal, Vote
 from peer.home.item_kinds import list_item_kinds, load_stored_item, parse_extension_bodies
 from soma_protocol import canonical, wire
 from soma_protocol.copies import CopyManifest, Part, Update

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.worker_files import slot_lock_name
+from peer.coding.tasks.worker.loop import run_slot
 from peer.extensions.a2a.sync import THREAD_NAME
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.extensions.tasks.worker.loop import run_slot
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.extensions.pools.pool_worker import check_lease
-from peer.extensions.pools.state_keys import LEASE_REQUEST
+from peer.coding.pools.pool_worker import check_lease
+from peer.coding.pools.state_keys import LEASE_REQUEST
 from peer.home.local_peer import LocalPeer
 from peer.membership.stewards.tickets import issue_ticket
 from peer.membership.tickets import build_request

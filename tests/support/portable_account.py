@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from peer import Peer
-from peer.extensions.tasks.operations.task import get_task
-from peer.extensions.tasks.views.models import TaskSummary
+from peer.coding.tasks.operations.task import get_task
+from peer.coding.tasks.views.models import TaskSummary
 from peer.home.version import PEER_COMMAND
 from peer.platform.processes import find_processes_by_variable
 from peer.platform.shell import join_posix

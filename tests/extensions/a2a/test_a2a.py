@@ -11,18 +11,18 @@ from typing import Any
 import pytest
 from starlette.testclient import TestClient
 
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.tasks")
 
+from peer.coding.tasks.lifecycle.context_files import collect_context_files
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.operations.do import do
+from peer.coding.tasks.operations.task import list_tasks
+from peer.coding.tasks.policy import confinement, permissions
+from peer.coding.tasks.storage.rows import ResultMetadata, Task
+from peer.coding.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.a2a import ledger, rpc, tokens
 from peer.extensions.a2a import server as a2a_server
 from peer.extensions.a2a.web_options import A2A_LOCK
-from peer.extensions.tasks.lifecycle.context_files import collect_context_files
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.operations.do import do
-from peer.extensions.tasks.operations.task import list_tasks
-from peer.extensions.tasks.policy import confinement, permissions
-from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import find_secret

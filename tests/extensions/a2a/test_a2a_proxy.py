@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.tasks")
 
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until

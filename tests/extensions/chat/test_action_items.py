@@ -6,16 +6,16 @@ from typing import get_args
 
 import pytest
 
-pytest.importorskip("peer.extensions.sessions")
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.sessions")
+pytest.importorskip("peer.coding.tasks")
 
+from peer.coding.sessions.tools import server
+from peer.coding.tasks import TASK_KINDS
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.view_hooks import TaskViewHooks
+from peer.coding.tasks.views.report import build_report
+from peer.coding.tasks.worker.loop import run_slot
 from peer.extensions.chat.news import list_notifications
-from peer.extensions.sessions.tools import server
-from peer.extensions.tasks import TASK_KINDS
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.view_hooks import TaskViewHooks
-from peer.extensions.tasks.views.report import build_report
-from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import summarize_action_items

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.tasks")
 
 from tests.support.sample_operation import install_sample_operation
 from tests.support.tasks.night import ALL, Night, night

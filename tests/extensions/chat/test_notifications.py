@@ -10,16 +10,16 @@ from typing import Any
 
 import pytest
 
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.tasks")
 
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.worker.loop import run_slot
 from peer.extensions.chat import targets
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.sync import send_test_notification, sync_notifications
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.selection.rate_limits import start_cooldown
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.runner import run_monitored_tick

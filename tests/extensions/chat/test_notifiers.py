@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("peer.extensions.sessions")
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.sessions")
+pytest.importorskip("peer.coding.tasks")
 
+from peer.coding.sessions.runtime import registry
+from peer.coding.tasks.policy import notifiers as policy
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.transfer import submissions
+from peer.coding.tasks.views.notifiers import summarize_notifiers
 from peer.extensions.chat import notifier_exchange as notifiers
-from peer.extensions.sessions.runtime import registry
-from peer.extensions.tasks.policy import notifiers as policy
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.transfer import submissions
-from peer.extensions.tasks.views.notifiers import summarize_notifiers
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.state_keys import KeyFamily, TextKey

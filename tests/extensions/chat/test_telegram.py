@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-pytest.importorskip("peer.extensions.tasks")
+pytest.importorskip("peer.coding.tasks")
 
+from peer.coding.tasks.worker.loop import run_slot, run_worker
+from peer.coding.tasks.worker.methods import make_task_runner
 from peer.extensions.chat.bots import telegram
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
-from peer.extensions.tasks.worker.loop import run_slot, run_worker
-from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from peer.interfaces import operation as operations

@@ -29,7 +29,7 @@ ALLOWED_MENTIONS = {
     "peer/extensions/engines/programs/opencode/engine.py": {"OPENCODE_DISABLE_CLAUDE_CODE"},
     "peer/extensions/engines/programs/opencode/login.py": {"GEMINI_API_KEY"},
     # The sandbox program `srt` uses these names for every agent.
-    "peer/extensions/code/git/snapshot.py": {".claude"},
+    "peer/coding/code/git/snapshot.py": {".claude"},
     "peer/extensions/engines/sandbox/launch.py": {"/tmp/claude", "CLAUDE_CODE_TMPDIR"},
     "peer/extensions/engines/settings.py": {"claude-sonnet-5"},  # A model, not a program.
     "peer/extensions/engines/skill_format.py": {

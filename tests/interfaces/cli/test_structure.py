@@ -176,16 +176,16 @@ def test_frequent_commands_do_not_import_unneeded_packages(
 
 # A home without tasks, sessions or votes has no use for these.
 ONLY_FOR_WORK = (
-    "peer.extensions.code.merging",
+    "peer.coding.code.merging",
     "peer.extensions.collective.voting",
     "peer.extensions.engines.sandbox",
     "peer.extensions.engines.selection",
     "peer.extensions.memory.embedding",
-    "peer.extensions.sessions.connect",
-    "peer.extensions.tasks.syncing",
-    "peer.extensions.tasks.dispatch",
-    "peer.extensions.tasks.lifecycle",
-    "peer.extensions.tasks.storage.rows",
+    "peer.coding.sessions.connect",
+    "peer.coding.tasks.syncing",
+    "peer.coding.tasks.dispatch",
+    "peer.coding.tasks.lifecycle",
+    "peer.coding.tasks.storage.rows",
 )
 
 
@@ -213,7 +213,7 @@ def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
     loaded = list_imports(peer, "tick", "--as", "core")
     assert "peer.bus.health.self_checks" in loaded
     assert "peer.bus.delivery.cross_cluster" not in loaded, "few clusters have links"
-    assert "peer.extensions.tasks.storage.rows" not in loaded, "this peer has no tasks"
+    assert "peer.coding.tasks.storage.rows" not in loaded, "this peer has no tasks"
 
 
 def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerCli) -> None:

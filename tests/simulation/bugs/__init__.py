@@ -27,7 +27,7 @@ PATCHED_PREFIXES = (
     "soma_registry.",
     "soma_protocol.",
     "tests.simulation.simulator.",
-    "tests.extensions.code.simulation.",
+    "tests.coding.code.simulation.",
 )
 BUG_MODULES = (
     "sending",

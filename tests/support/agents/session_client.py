@@ -11,8 +11,8 @@ from typing import Any
 import click
 
 from peer import Peer
-from peer.extensions.sessions.runtime.registry import SessionLock, register_session
-from peer.extensions.sessions.runtime.waking import END_OF_TURN, claim_wake
+from peer.coding.sessions.runtime.registry import SessionLock, register_session
+from peer.coding.sessions.runtime.waking import END_OF_TURN, claim_wake
 from peer.home.caller import Caller
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.mcp.main import build_server

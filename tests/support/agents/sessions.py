@@ -12,13 +12,13 @@ from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.bus.mail.replies import send_reply
 from peer.bus.mail.send import send_items
-from peer.extensions.sessions.runtime.inbox import (
+from peer.coding.sessions.runtime.inbox import (
     list_unread_messages,
     mark_shown,
     mark_shown_as_read,
 )
-from peer.extensions.sessions.runtime.registry import SessionLock, register_session
-from peer.extensions.sessions.runtime.waking import claim_wake, confirm_wakes
+from peer.coding.sessions.runtime.registry import SessionLock, register_session
+from peer.coding.sessions.runtime.waking import claim_wake, confirm_wakes
 from peer.home.caller import Caller
 from peer.home.local_peer import LocalPeer
 from soma_protocol.messages import Note, Question

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.task_paths import LOG, get_task_dir
-from peer.extensions.tasks.worker.loop import run_slot
-from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.task_paths import LOG, get_task_dir
+from peer.coding.tasks.worker.loop import run_slot
+from peer.coding.tasks.worker.methods import make_task_runner
 from peer.home.config import settings, settings_editor
 from tests.support.homes import tasks as homes
 from tests.support.network import FolderNetwork

@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from peer.extensions.forge.clients.errors import NotFoundError, OutageError, RefusedError
-from peer.extensions.forge.clients.interface import MAX_LOG_CHARS
-from peer.extensions.forge.clients.records import (
+from peer.coding.forge.clients.errors import NotFoundError, OutageError, RefusedError
+from peer.coding.forge.clients.interface import MAX_LOG_CHARS
+from peer.coding.forge.clients.records import (
     Check,
     CheckState,
     Comment,

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.forge.clients.records import CheckState, ForgeLocation, ReviewVerdict
+from peer.coding.forge.clients.records import CheckState, ForgeLocation, ReviewVerdict
 from peer.home.http import HttpConnectionError, HttpResponse, send_request
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.polling import wait_until

@@ -18,7 +18,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import graphql
 
-from peer.extensions.forge.clients.github.adapter import GitHubForge
+from peer.coding.forge.clients.github.adapter import GitHubForge
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.github_description import (
     CLOUD,

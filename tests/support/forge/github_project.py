@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from peer.extensions.forge.clients.records import CheckState, ForgeLocation, ReviewVerdict
+from peer.coding.forge.clients.records import CheckState, ForgeLocation, ReviewVerdict
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.github_description import Json
 

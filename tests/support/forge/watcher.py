@@ -7,17 +7,17 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.forge.polling import commands, repositories
-from peer.extensions.forge.polling.poll import poll_forges
-from peer.extensions.forge.schedule import POLL_INTERVAL_MS
-from peer.extensions.forge.views import summarize_forges
-from peer.extensions.tasks.repository import repositories as mirrors
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import prepare
-from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.submit import submit_tasks
-from peer.extensions.tasks.wire.task_records import MergeQueueState
+from peer.coding.forge.polling import commands, repositories
+from peer.coding.forge.polling.poll import poll_forges
+from peer.coding.forge.schedule import POLL_INTERVAL_MS
+from peer.coding.forge.views import summarize_forges
+from peer.coding.tasks.repository import repositories as mirrors
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.submission import prepare
+from peer.coding.tasks.submission.request import NewTask
+from peer.coding.tasks.submission.submit import submit_tasks
+from peer.coding.tasks.wire.task_records import MergeQueueState
 from peer.interfaces.views.action_items import list_action_items
 from tests.support.forge.fake import MAINTAINER, FakeForge
 from tests.support.homes import tasks as homes

@@ -23,7 +23,7 @@ FLOOR_PERCENT = {
     "peer/simulation": 65,
     "peer/extensions/collective/voting": 70,
     "peer/interfaces/web": 65,
-    "peer/extensions/tasks/worker": 65,
+    "peer/coding/tasks/worker": 65,
     "protocol": 95,
     "registry": 70,
 }

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.tasks import State
+from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.wire.tasks import State
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 

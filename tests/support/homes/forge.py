@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Unpack
 
-from peer.extensions.forge.storage.forge import (
+from peer.coding.forge.storage.forge import (
     ForgeIssue,
     ForgeIssueStore,
     ForgeRepository,
     ForgeRepositoryStore,
 )
-from peer.extensions.forge.storage.pull_requests import (
+from peer.coding.forge.storage.pull_requests import (
     PullRequestChanges,
     PullRequestRow,
     PullRequestStore,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
+from peer.coding.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from tests.support.homes import *  # noqa: F403
 from tests.support.homes._base import HomeOwner, _get_home
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Unpack
 
-from peer.extensions.tasks.storage import statistics as task_statistics
-from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
-from peer.extensions.tasks.storage.options import (
+from peer.coding.tasks.storage import statistics as task_statistics
+from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.coding.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
     USER_ORIGIN,
     TaskOptions,
     TaskOrigin,
 )
-from peer.extensions.tasks.storage.results import TaskResultStore
-from peer.extensions.tasks.storage.rows import (
+from peer.coding.tasks.storage.results import TaskResultStore
+from peer.coding.tasks.storage.rows import (
     AgentRun,
     ResultMetadata,
     Task,
@@ -23,11 +23,11 @@ from peer.extensions.tasks.storage.rows import (
     TaskNote,
     encode_column,
 )
-from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
-from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.transfers import TransferError, TransferStore
-from peer.extensions.tasks.wire.tasks import Event, Outcome, State
+from peer.coding.tasks.storage.session_tasks import SessionTaskStore
+from peer.coding.tasks.storage.standby import StandbyEntry, StandbyStore
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.storage.transfers import TransferError, TransferStore
+from peer.coding.tasks.wire.tasks import Event, Outcome, State
 from soma_protocol.records import replace
 from tests.support.homes import *  # noqa: F403
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows

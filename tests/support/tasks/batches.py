@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from peer.extensions.tasks.git.trees import Tree
-from peer.extensions.tasks.lifecycle import merge_state
-from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.rows import Task
+from peer.coding.tasks.git.trees import Tree
+from peer.coding.tasks.lifecycle import merge_state
+from peer.coding.tasks.repository.repositories import open_mirror
+from peer.coding.tasks.storage.rows import Task
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer

@@ -6,12 +6,12 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from peer.extensions.code.workspace.checks import CheckResult, run_checks
-from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
-from peer.extensions.tasks.storage.rows import Task
+from peer.coding.code.workspace.checks import CheckResult, run_checks
+from peer.coding.tasks.git.user_repository import UserRepository
+from peer.coding.tasks.repository.repositories import open_mirror
+from peer.coding.tasks.storage.merge_queues import MergeQueue
+from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.coding.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from tests.support.homes import tasks as homes

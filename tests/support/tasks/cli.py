@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.extensions.tasks.storage.rows import Task
+from peer.coding.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from tests.support.homes import tasks as homes

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission.commands import submit_command
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.submission.commands import submit_command
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.lifecycle import transitions
-from peer.extensions.tasks.policy import confinement
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import drafts
-from peer.extensions.tasks.views.drafts import get_draft_details
-from peer.extensions.tasks.wire.tasks import PLAN
+from peer.coding.tasks.lifecycle import transitions
+from peer.coding.tasks.policy import confinement
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.submission import drafts
+from peer.coding.tasks.views.drafts import get_draft_details
+from peer.coding.tasks.wire.tasks import PLAN
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes

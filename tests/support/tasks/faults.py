@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.lifecycle.incidents import list_incidents
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.views import engines
+from peer.coding.tasks.lifecycle.incidents import list_incidents
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.views import engines
 from peer.home.local_peer import LocalPeer
 from peer.platform import disks
 from tests.support.homes import tasks as homes

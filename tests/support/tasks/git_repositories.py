@@ -13,23 +13,23 @@ from typing import Any, NamedTuple, TypeVar
 
 import pytest
 
-from peer.extensions.code.git.snapshot import Confine, run_unconfined
-from peer.extensions.code.merging import gate
-from peer.extensions.code.merging.merge import select_tasks
-from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.code.workspace.worktree import mark_unsaved, prepare_workspace, save_workspace
-from peer.extensions.tasks import retention
-from peer.extensions.tasks.git.read_only import ChangeRefusedError
-from peer.extensions.tasks.lifecycle.merge_state import rebase_queue
-from peer.extensions.tasks.repository.repositories import open_mirror, prepare_submission
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission.accept import accept_results
-from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.task_paths import MIRRORS, get_task_dir
-from peer.extensions.tasks.worker.loop import run_slot
-from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.coding.code.git.snapshot import Confine, run_unconfined
+from peer.coding.code.merging import gate
+from peer.coding.code.merging.merge import select_tasks
+from peer.coding.code.queue.merge_queue import run_merge_queues
+from peer.coding.code.workspace.worktree import mark_unsaved, prepare_workspace, save_workspace
+from peer.coding.tasks import retention
+from peer.coding.tasks.git.read_only import ChangeRefusedError
+from peer.coding.tasks.lifecycle.merge_state import rebase_queue
+from peer.coding.tasks.repository.repositories import open_mirror, prepare_submission
+from peer.coding.tasks.storage.merge_queues import MergeQueue
+from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.submission.accept import accept_results
+from peer.coding.tasks.submission.commands import submit_command
+from peer.coding.tasks.task_paths import MIRRORS, get_task_dir
+from peer.coding.tasks.worker.loop import run_slot
+from peer.coding.tasks.worker.methods import make_task_runner
 from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.storage.rows import ResultMetadata
-from peer.extensions.tasks.worker.loop import run_slot
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.storage.rows import ResultMetadata
+from peer.coding.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from tests.support.homes import tasks as homes

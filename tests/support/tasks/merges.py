@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.git.command import Git
-from peer.extensions.tasks.lifecycle import merge_state
-from peer.extensions.tasks.repository.repositories import open_mirror
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.extensions.tasks.wire.task_messages import CheckSummary
+from peer.coding.tasks.git.command import Git
+from peer.coding.tasks.lifecycle import merge_state
+from peer.coding.tasks.repository.repositories import open_mirror
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import ResultMetadata, Task
+from peer.coding.tasks.storage.worker_files import slot_lock_name
+from peer.coding.tasks.wire.task_messages import CheckSummary
 from peer.home import lock
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git

@@ -5,21 +5,21 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
-from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.submission.plan_file import read_plan
-from peer.extensions.tasks.submission.prepare import prepare_tasks
-from peer.extensions.tasks.wire.task_messages import (
+from peer.coding.tasks.dispatch import assign
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.submission import submit
+from peer.coding.tasks.submission.plan_file import read_plan
+from peer.coding.tasks.submission.prepare import prepare_tasks
+from peer.coding.tasks.wire.task_messages import (
     Assignment,
     SharedOptions,
     TaskRecord,
     TaskState,
     TaskSubmission,
 )
-from peer.extensions.tasks.worker.loop import run_slot
+from peer.coding.tasks.worker.loop import run_slot
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from peer.membership.stewards.decisions import sign_decision

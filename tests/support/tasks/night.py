@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.worker.loop import run_slot
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes

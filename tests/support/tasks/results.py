@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.lifecycle.evidence import Evidence
-from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.wire.task_messages import ChangeStat, CheckSummary
-from peer.extensions.tasks.wire.task_records import TaskCode
+from peer.coding.tasks.lifecycle.evidence import Evidence
+from peer.coding.tasks.storage.rows import ResultMetadata, Task
+from peer.coding.tasks.wire.task_messages import ChangeStat, CheckSummary
+from peer.coding.tasks.wire.task_records import TaskCode
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import start_task

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from soma_protocol.governance.documents import Budget

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOrigin
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission.prepare import prepare_tasks
-from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOrigin
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.submission.prepare import prepare_tasks
+from peer.coding.tasks.submission.request import NewTask
+from peer.coding.tasks.submission.submit import submit_tasks
 from peer.home.local_peer import LocalPeer
 
 

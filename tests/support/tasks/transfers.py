@@ -12,13 +12,13 @@ import pytest
 
 from peer.bus.mail.attachments import AttachmentSource, store_attachments
 from peer.bus.mail.updates import flush_outbox
-from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.transfer import artifacts
-from peer.extensions.tasks.worker.loop import run_slot
-from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.coding.code.queue.merge_queue import run_merge_queues
+from peer.coding.tasks.dispatch import assign
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.transfer import artifacts
+from peer.coding.tasks.worker.loop import run_slot
+from peer.coding.tasks.worker.methods import make_task_runner
 from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.phases import run_tick
@@ -162,11 +162,9 @@ class RemoteSquad:
 
 @pytest.fixture
 def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[RemoteSquad]:
-    monkeypatch.setattr("peer.extensions.tasks.wire.tasks.RETRY_BACKOFF_MS", (0,))
-    monkeypatch.setattr("peer.extensions.tasks.lifecycle.merge_state.RETRY_DELAY_MS", 0)
-    monkeypatch.setattr(
-        "peer.extensions.tasks.dispatch.launcher._is_worker_needed", lambda _: False
-    )
+    monkeypatch.setattr("peer.coding.tasks.wire.tasks.RETRY_BACKOFF_MS", (0,))
+    monkeypatch.setattr("peer.coding.tasks.lifecycle.merge_state.RETRY_DELAY_MS", 0)
+    monkeypatch.setattr("peer.coding.tasks.dispatch.launcher._is_worker_needed", lambda _: False)
     run_git(shop.repo, "config", "user.name", "Me")
     run_git(shop.repo, "config", "user.email", "me@example.org")
     shop.cli("squad", "add", "dev", "core", "scout", "librarian")

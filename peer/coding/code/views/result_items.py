@@ -1,0 +1,95 @@
+"""Action items for results that wait for the user."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import get_args
+
+from peer.coding.code.merging.hooks import MergeHooks
+from peer.coding.tasks.git.path_text import format_paths
+from peer.coding.tasks.lifecycle.evidence import (
+    Evidence,
+    derive_evidence,
+    describe_result,
+    list_changed_tests,
+)
+from peer.coding.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
+from peer.coding.tasks.policy.acceptance import has_unaccepted_evidence
+from peer.coding.tasks.progress.assess import lacks_commits
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.views.questions import is_awaiting_user
+from peer.coding.tasks.views.results import (
+    find_holders,
+    list_gated_paths,
+    list_open_results,
+    needs_acceptance,
+)
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count, one_line
+from peer.interfaces.views.models import ActionItem, make_action_item
+from soma_protocol.messages import Severity
+from soma_protocol.records import replace
+
+_MAX_NAMED_TASKS = 3
+
+
+def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[ActionItem]:
+    """Yield the items for unaccepted results, and one for all that can be merged as they are.
+
+    Args:
+        peer: The local peer.
+        summarize: Whether tasks with the same evidence share one item.
+    """
+    tasks = [
+        task
+        for task in list_open_results(peer)
+        if is_awaiting_user(task) and not (is_stranded(peer, task) or lacks_commits(peer, task))
+        if not task.origin.is_handoff
+    ]
+    weak = [task for task in tasks if has_unaccepted_evidence(peer, task)]
+    for evidence in get_args(Evidence):
+        members = [task for task in weak if derive_evidence(task) == evidence]
+        for group in filter(None, [members] if summarize else [[task] for task in members]):
+            tests = sorted({path for task in group for path in list_changed_tests(task)})
+            # Only a check that has failed in some way is worth a notification at night.
+            severity: Severity = "critical" if evidence in ("flaky", "tests_changed") else "warn"
+            cause = describe_result(evidence, tests)
+            yield _make_item(peer, group, cause, severity)
+    if gated := [task for task in tasks if list_gated_paths(peer, task)]:
+        paths = sorted({path for task in gated for path in list_gated_paths(peer, task)})
+        yield _make_item(peer, gated, f"files to accept by name: {format_paths(paths)}", "warn")
+    holders = find_holders(peer, tasks)
+    accepted = [task for task in tasks if not (needs_acceptance(peer, task) or holders[task.id])]
+    for hooks in list_hooks(MergeHooks):
+        yield from hooks.list_action_items(peer, accepted)
+    if ready := [task for task in accepted if not is_for_pull_request(peer, task)]:
+        text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
+        remedy = "review with `peer task diff`, then run `peer task merge`"
+        yield make_action_item(peer, "merge", "", text, remedy, ready[0].since_ms, "info")
+
+
+def _make_item(
+    peer: LocalPeer, tasks: Sequence[Task], cause: str, severity: Severity
+) -> ActionItem:
+    first, *others = tasks
+    short_id = first.id[:8]
+    text = f"task {short_id}: {cause} ({one_line(first.text, 50)})"
+    if all(task.code.landed for task in tasks):
+        diff = "peer task diff" if others else f"peer task diff {short_id}"
+        merge = "peer task merge" if others else f"peer task merge {short_id}"
+        if requested := [task.id[:8] for task in tasks if is_for_pull_request(peer, task)]:
+            diff = f"peer task diff {requested[0]}"
+            merge = f"peer task merge {requested[0]} --pr"
+        remedy = f"read `{diff}`; `{merge}` asks for your acceptance"
+    else:
+        remedy = (
+            f"read `peer task show {short_id}`, then run `peer task accept {short_id}` or "
+            f"`peer task reject {short_id} WHY`"
+        )
+    if others:
+        ids = ", ".join(task.id[:8] for task in tasks[:_MAX_NAMED_TASKS])
+        text = f"{len(tasks)} tasks: {cause} ({ids}{', …' * (len(tasks) > _MAX_NAMED_TASKS)})"
+    subject = "" if others else short_id
+    item = make_action_item(peer, "unaccepted", subject, text, remedy, first.since_ms, severity)
+    return replace(item, tasks=tuple(task.id for task in tasks))

@@ -1,0 +1,117 @@
+"""The tick's jobs for tasks: coordination, retention, and starting a worker."""
+
+from __future__ import annotations
+
+from peer.coding.tasks.hooks import TaskHooks
+from peer.coding.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
+from peer.coding.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
+from peer.coding.tasks.storage.worker_files import list_open_workspaces
+from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.state_keys import ENGINES_STAMP
+from peer.home.agent_facts import is_agent_home
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.jobs import Job, Tick
+from soma_protocol import HOUR_MS
+from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
+
+
+def _sync_tasks(tick: Tick) -> None:
+    """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
+    peer, authorization, report = tick.peer, tick.authorization, tick.report
+    member = authorization.member
+    in_squad = member is not None and any(
+        role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
+    )
+    has_offer = peer.settings[WORK].worker != "auto"
+    has_fault = peer.home.problems.list_open("machine_fault")
+    if in_squad or has_offer or has_fault or has_any_task(peer.home.db):
+        from peer.coding.tasks.dispatch import announcements, assign, assignee, holds
+        from peer.coding.tasks.lifecycle.lease_expiry import expire_leases
+        from peer.coding.tasks.replication import failover, takeover
+        from peer.coding.tasks.storage.lessons import LessonStore
+        from peer.coding.tasks.storage.store import TaskStore
+
+        takeover.check_own_epoch(peer)
+        if authorization.may_act:
+            holds.review_waiting_tasks(peer)
+        if peer.home[TaskStore].list_unfinished_by_agents():
+            from peer.coding.tasks.turns.supervision import review_agent_tasks
+
+            review_agent_tasks(peer)
+        assignee.record_capacity(peer, may_act=authorization.may_act)
+        if authorization.may_act:
+            assignee.cancel_unauthorized_tasks(peer)
+            report.problems += expire_leases(peer)
+            report.problems += failover.supervise_coordinators(peer)
+            assign.dispatch_pending(peer, may_pack=False)
+            if peer.home[LessonStore].list_due():
+                from peer.coding.tasks.learning.lessons import settle_lessons
+
+                report.problems += settle_lessons(peer)
+        announcements.record_announcements(peer)
+    elif peer.folder is not None:
+        _advertise_engines(peer, may_act=authorization.may_act)
+
+
+def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
+    """Record the capacity of a peer without tasks, so that it can get one that names an engine.
+
+    The search for programs is too slow for every idle tick, so it is repeated hourly, and after a
+    change of the settings or of the user's environment.
+    """
+    work = peer.settings[WORK]
+    stamp = f"{peer.clock.wall_ms() // HOUR_MS} {may_act} {work.light} {work.normal} {work.hard}"
+    if peer.home.state.get(ENGINES_STAMP) == stamp:
+        return
+    from peer.coding.tasks.dispatch import assignee
+    from peer.extensions.engines.selection import ranking
+
+    if ranking.list_offered_engines(peer) or peer.home.state.get(CAPACITY):
+        assignee.record_capacity(peer, may_act=may_act)
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(ENGINES_STAMP, stamp)
+
+
+def _shorten_heartbeat_interval(tick: Tick) -> None:
+    from peer.coding.tasks.heartbeat.cadence import shorten_promised_interval
+
+    shorten_promised_interval(tick.peer)
+
+
+def _delete_old_tasks(tick: Tick) -> None:
+    from peer.coding.tasks.retention import delete_old_tasks
+
+    delete_old_tasks(tick.peer)
+
+
+def _start_worker(tick: Tick) -> None:
+    """Start the worker process if there may be work. It does not need the shared folder."""
+    peer = tick.peer
+    if (
+        has_task_work(peer.home.db)
+        or any(peer.home.state.list_suffixes(UNREPORTED_WORK))
+        or any(peer.home.state.list_suffixes(LATE_REPORT))
+        or list_open_workspaces(peer)
+        or any(hooks.needs_worker(peer) for hooks in list_hooks(TaskHooks))
+    ):
+        from peer.coding.tasks.dispatch.launcher import start_worker
+
+        start_worker(peer)
+    elif list_task_roles(peer.home.db):
+        from peer.service.scheduling.demand import update_service_demand
+
+        update_service_demand(peer)
+
+
+SENDING = (
+    Job(
+        "heartbeat interval",
+        _shorten_heartbeat_interval,
+        lambda tick: tick.peer.is_resident,
+        acts=False,
+    ),
+    Job("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
+)
+RETENTION = (Job("old tasks", _delete_old_tasks, lambda tick: has_any_task(tick.peer.home.db)),)
+ENDED = (Job("worker", _start_worker, lambda tick: tick.peer.folder, acts=False),)

@@ -1,0 +1,435 @@
+"""List, show and control tasks. Each `id` may be a prefix of a task's ID.
+
+The functions raise `NotFoundError` for an unknown task, and `UsageError` for an ambiguous prefix or
+a task whose state does not allow the change. They import their dependencies lazily, because
+`peer task list` loads this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain
+from typing import TYPE_CHECKING, Annotated
+
+from peer.coding.tasks.formatting.tasks import format_task_details, format_task_list
+from peer.coding.tasks.policy.hooks import ResultHooks
+from peer.coding.tasks.progress.freshness import find_record_lag, format_lag
+from peer.coding.tasks.storage.merge_queues import MergeQueueStore
+from peer.coding.tasks.storage.session_tasks import mark_seen_by_caller
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.storage.transfers import TransferStore
+from peer.coding.tasks.syncing import (
+    offer_results,
+    refresh_results,
+    start_worker_for,
+    sync_tasks,
+)
+from peer.coding.tasks.views import tasks as views
+from peer.coding.tasks.views.models import TaskSummary
+from peer.coding.tasks.wire.tasks import PLAN
+from peer.home.caller import require_user
+from peer.home.extension_points import list_hooks
+from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
+from peer.interfaces.operation import CallerKind, Note, Result, operation
+from peer.interfaces.parameters import Id, Param, Text
+from soma_protocol.errors import ShareError, SomaError, UsageError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.coding.tasks.policy.acceptance import Finding
+    from peer.coding.tasks.storage.rows import Task
+    from peer.home.local_peer import LocalPeer
+    from peer.home.text import Row
+
+Count = Annotated[int, Param(bounds=(1, 100_000))]
+# The ID of the chat message that asks for a change. The task's coordinator applies it only once.
+ChatMessage = Annotated[str, Param(is_hidden=True)]
+_STEERING_CALLERS: Sequence[CallerKind] = ("agent", "form", "chat")
+
+
+@operation(
+    "task list",
+    callers=("agent",),
+    is_query=True,
+    examples=["peer task list", "peer task list --watch", "peer task list --all --label docs"],
+)
+def list_tasks(
+    peer: LocalPeer,
+    *,
+    everything: Annotated[bool, Param("--all")] = False,
+    label: Annotated[str, Param(metavar="L")] = "",
+    limit: Count = 20,
+) -> Result[list[TaskSummary]]:
+    """List unfinished, failed and unmerged tasks, newest first.
+
+    A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
+
+    Args:
+        everything: Include finished and cancelled tasks.
+        label: Only tasks with this label.
+        limit: Maximum number of tasks.
+    """
+    warning = sync_tasks(peer) or find_record_lag(peer)
+    refresh_results(peer)
+    tasks = [
+        views.summarize_task(peer, task)
+        for task in views.select_tasks(peer, everything, label, limit)
+    ]
+    total = views.count_tasks(peer, everything, label)
+    return Result(tasks, format_task_list(tasks, total, everything=everything), [warning])
+
+
+def get_task(peer: LocalPeer, id: str, *, for_review: bool = False) -> TaskSummary:
+    """Return a task with all of its details, as far as this machine has received them.
+
+    Args:
+        peer: The local peer.
+        id: The task's ID.
+        for_review: Whether to add the commit `messages` to its details, which runs git.
+    """
+    from peer.coding.tasks.views.results import is_unmerged
+    from peer.coding.tasks.views.task_details import get_task_details
+
+    if for_review:
+        refresh_results(peer)
+    task = peer.home[TaskStore].get(id)
+    if peer.home[TransferStore].has_pending():
+        from peer.coding.tasks.transfer.artifacts import unpack_pending
+
+        # This completes the task's folder. Its record can be shown in any case.
+        with suppress(OSError, SomaError):
+            task = unpack_pending(peer, task)
+    if task.code.landed and task.code.queue in peer.home[MergeQueueStore].list_changed():
+        refresh_results(peer)  # The worker has not yet published the branch that is shown.
+    details = get_task_details(peer, task)
+    if task.method == PLAN and task.is_own and task.result is not None:
+        from peer.coding.tasks.views.drafts import get_draft_details
+
+        details |= get_draft_details(peer, task)
+    elif for_review and task.is_own and (is_unmerged(task) or task.state == "review"):
+        for hooks in list_hooks(ResultHooks):
+            details |= hooks.get_review_details(peer, task)
+    return views.summarize_task(peer, task, details)
+
+
+@operation(
+    "task show",
+    callers=("agent",),
+    is_query=True,
+    examples=["peer task show k3vab2c7", "peer task show k3va --json"],
+)
+def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
+    """Show the details of a task.
+
+    These include its state, attempts, events, cost, notes, files and result.
+    """
+    lag = sync_tasks(peer) or find_record_lag(peer)
+    task = get_task(peer, id, for_review=True)
+    task = replace(task, details=task.details | {"outdated": lag})
+
+    def record_draft() -> None:
+        if draft := task.details.get("draft"):
+            from peer.coding.tasks.submission.drafts import record_shown
+
+            record_shown(peer, task.id, draft["hash"])
+
+    return Result(task, chain(format_lag(lag), format_task_details(task)), on_shown=record_draft)
+
+
+@operation(
+    "task log",
+    callers=("agent",),
+    is_query=True,
+    examples=["peer task log k3va -n 100", "peer task log k3va --follow"],
+)
+def read_log(
+    peer: LocalPeer, id: Id, *, lines: Annotated[int, Param("-n", bounds=(1, 100_000))] = 20
+) -> Result[list[str]]:
+    """Print the last lines of a task's log, or follow it live.
+
+    With --follow, another peer sends its output while you watch. Ctrl-C leaves the task running.
+    To talk to its agent too, use `peer task attach`.
+
+    Args:
+        lines: Number of lines.
+    """
+    from peer.coding.tasks.transfer.attempt_logs import read_last_lines
+    from peer.coding.tasks.transfer.live_output import is_output_current
+
+    task = get_task(peer, id)
+    log = read_last_lines(task.details["folder"], lines)
+    warning = None
+    if not is_output_current(peer, peer.home[TaskStore].get(task.id)):
+        warning = "the task is running on another peer; add --follow for its latest output"
+    # The log is untrusted, so commands in it are not completed.
+    return Result(log, (Verbatim(sanitize_text(line)) for line in log), [warning], {"lines": log})
+
+
+@operation(
+    "task tell",
+    callers=_STEERING_CALLERS,
+    examples=['peer task tell k3vab2c7 "leave the old plans alone"'],
+)
+def tell_task(
+    peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
+) -> Result[TaskSummary]:
+    """Send TEXT as a note to the agent that runs or will run a task."""
+    [task] = start_worker_for(peer, [_submit(peer, id, "tell", text, chat_message=chat_message)])
+    change = "note sent to the agent" if task.state == "running" else "note saved for the agent"
+    if task.state == "running" and task.runner == task.worker:
+        change = f"{task.runner} receives the note at its next tick"
+    elif task.question is not None:
+        change = f"note saved; to resume the task: `peer task answer {task.id[:ID_CHARS]} TEXT`"
+    return Result(task, [format_change(task, change)])
+
+
+@operation(
+    "task answer", callers=_STEERING_CALLERS, examples=['peer task answer k3vab2c7 "use blue"']
+)
+def answer_task(
+    peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
+) -> Result[TaskSummary]:
+    """Answer the question of a task's agent with TEXT.
+
+    The agent resumes its work and receives TEXT.
+    """
+    [task] = start_worker_for(peer, [_submit(peer, id, "answer", text, chat_message=chat_message)])
+    return Result(task, [format_change(task, "continues with your answer")])
+
+
+@operation(
+    "task reject",
+    callers=("form", "chat"),
+    examples=['peer task reject k3vab2c7 "the second table is missing"'],
+)
+def reject_task(
+    peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
+) -> Result[TaskSummary]:
+    """Reject a result or a plan, with TEXT as feedback.
+
+    The agent resumes its work and receives TEXT. A done task can be rejected until you merge it;
+    it then gets a follow-up commit.
+    """
+    from peer.coding.tasks.submission.drafts import reject_draft
+
+    stored = _get_current(peer, id)
+    if stored.method == PLAN:
+        stored = reject_draft(peer, id, text)
+    else:
+        stored = _submit(peer, id, "reject", text, chat_message=chat_message)
+    [task] = start_worker_for(peer, [stored])
+    return Result(task, [format_change(task, "was returned to its agent for more work")])
+
+
+@operation("task cancel", callers=_STEERING_CALLERS, examples=["peer task cancel k3vab2c7"])
+def cancel_task(
+    peer: LocalPeer,
+    id: Id,
+    *,
+    reason: Annotated[str, Param(metavar="TEXT", is_text=True)] = "",
+    plan: bool = False,
+    chat_message: ChatMessage = "",
+) -> Result[list[TaskSummary]]:
+    """Cancel a task, or dismiss one that failed.
+
+    An agent that is running the task is terminated. A running handoff keeps its work to be taken
+    back; cancel it again to discard that.
+
+    Args:
+        reason: The reason for cancelling the task.
+        plan: Apply to all tasks of this task's plan.
+    """
+    from peer.coding.tasks.submission.commands import cancel_plan
+
+    current = _get_current(peer, id)
+    if chat_message and current.state == "done":
+        raise UsageError("that task is done; merge or cancel it in a terminal")
+    id = current.id
+    if plan:
+        stored = cancel_plan(peer, id, reason)
+    else:
+        stored = [_submit(peer, id, "cancel", reason, chat_message=chat_message)]
+    mark_seen_by_caller(peer, stored)
+    tasks = start_worker_for(peer, stored)
+    return _report(tasks, "is cancelled", [*_list_leftovers(stored[0], tasks)], is_plan=plan)
+
+
+def _list_leftovers(first: Task, tasks: Sequence[TaskSummary]) -> Iterator[Note]:
+    """Yield a note on each thing that a cancellation leaves in place."""
+    if first.origin.is_handoff:
+        yield Note(f"`peer handoff back {first.id[:ID_CHARS]}` returns any work that it has saved")
+    requests = filter(None, (task.pull_request for task in tasks))
+    for url in dict.fromkeys(request.url for request in requests if request.state == "open"):
+        yield Note(sanitize_line(f"{url} stays open; close it there"))
+
+
+@operation(
+    "task retry",
+    callers=("agent", "form"),
+    examples=["peer task retry k3vab2c7", "peer task retry k3va --start-anyway"],
+)
+def retry_task(
+    peer: LocalPeer,
+    id: Id,
+    *,
+    plan: bool = False,
+    budget: Annotated[float | None, Param(metavar="DOLLARS", is_user_only=True)] = None,
+    start_anyway: bool = False,
+) -> Result[list[TaskSummary]]:
+    """Restart a task that failed, was cancelled or could not start.
+
+    Tasks that failed only because they depended on this one are restarted too.
+
+    Args:
+        plan: Apply to all tasks of this task's plan.
+        budget: New budget of the task or plan, including the cost so far.
+        start_anyway: Start although setup or check fail on your own commit.
+
+    Returns:
+        The restarted tasks.
+    """
+    from peer.coding.tasks.submission import commands
+
+    if start_anyway and plan:
+        raise UsageError(
+            "--start-anyway already resumes all tasks of the repository; remove --plan"
+        )
+    if plan:
+        stored = commands.retry_plan(peer, id, budget)
+    else:
+        data: Row = {"baseline": False} if start_anyway else {}
+        if budget is not None:
+            data["budget"] = commands.validate_new_budget(peer, budget)
+        stored = [_submit(peer, id, "retry", **data)]
+    return _report(start_worker_for(peer, stored), "is queued again", is_plan=plan)
+
+
+@operation("task move", examples=["peer task move --from server --to desktop"])
+def move_tasks(
+    peer: LocalPeer,
+    *,
+    source: Annotated[str, Param("--from", "PEER")],
+    destination: Annotated[str, Param("--to", "PEER")],
+) -> Result[list[TaskSummary]]:
+    """Give all your unmerged tasks on one coordinator to another.
+
+    Finished work is kept, and running attempts continue. A task that was submitted with --on
+    then runs on the new peer.
+
+    Args:
+        source: The current coordinator.
+        destination: The new coordinator.
+
+    Returns:
+        The moved tasks that had neither failed nor been cancelled.
+    """
+    from peer.coding.tasks.replication import takeover
+    from peer.service.tick.hosts import tick_peer
+
+    ended_ids = {task.id for task in peer.home[TaskStore].list_by_state(("failed", "cancelled"))}
+    with suppress(ShareError):
+        tick_peer(peer)  # The shared folder may hold later records of the old coordinator.
+    tasks = start_worker_for(peer, takeover.move_tasks(peer, source, destination))
+    lines = [
+        f"{bold(task.id[:ID_CHARS])}  {'was sent' if task.state == 'submitted' else 'moved'} to "
+        + sanitize_line(destination)
+        for task in tasks
+    ]
+    return Result(
+        [each for each in tasks if each.id not in ended_ids], lines, json={"tasks": tasks}
+    )
+
+
+def accept_results(
+    peer: LocalPeer,
+    ids: Sequence[str],
+    paths: Sequence[str] = (),
+    *,
+    shown: Sequence[str] | None = None,
+) -> list[Finding]:
+    """Accept results that await review or have weak evidence, and files that are held back.
+
+    Args:
+        peer: The submitter.
+        ids: The IDs of the tasks.
+        paths: The `path` of each finding to accept, or a pattern of generated files.
+        shown: The `digest` of each finding that the user has seen. By default, the latest diff
+            applies.
+
+    Returns:
+        All findings of the tasks, including those that are still not accepted.
+
+    Raises:
+        UsageError: A task has no result or needs `accept_plan`, or a path has no finding.
+        HumanNeededError: The caller is an agent, or a result has changed since it was shown.
+    """
+    from peer.coding.tasks.submission import accept
+
+    require_user(peer.caller, "accept a result")
+    tasks = list(dict.fromkeys(map(peer.home[TaskStore].get, ids)))
+    findings = accept.accept_results(peer, tasks, paths, shown)
+    offer_results(peer, tasks if paths else ())
+    if not all(task.is_finished for task in tasks):
+        start_worker_for(peer, ())
+    return findings
+
+
+def accept_plan(
+    peer: LocalPeer,
+    id: str,
+    shown_hash: str | None = None,
+    on_warning: Callable[[str], object] = lambda warning: None,
+) -> tuple[list[TaskSummary], bool]:
+    """Submit the plan that a task with the method `plan` has drafted.
+
+    Args:
+        peer: The submitter.
+        id: The ID of that task.
+        shown_hash: The task's `details["draft"]["hash"]` when the user read it. By default, the
+            text must be the one that `show_task` last returned.
+        on_warning: Called with each warning that `peer do` would print.
+
+    Returns:
+        The planned tasks, and False if they had been submitted before.
+
+    Raises:
+        UsageError: The task has no open draft, or the draft is invalid.
+        HumanNeededError: The caller is an agent, or the user has not seen the current text.
+    """
+    from peer.coding.tasks.submission.drafts import accept_draft
+
+    refresh_results(peer)
+    submitted = accept_draft(peer, id, shown_hash)
+    tasks = start_worker_for(peer, submitted.tasks)
+    for warning in submitted.warnings:
+        on_warning(warning)
+    return tasks, submitted.is_new
+
+
+def _get_current(peer: LocalPeer, id: str) -> Task:
+    if peer.home[TaskStore].get(id).code.landed:
+        refresh_results(peer)  # The user may have merged the task by hand.
+    return peer.home[TaskStore].get(id)
+
+
+def _submit(peer: LocalPeer, id: str, action: str, text: str = "", **data: object) -> Task:
+    from peer.coding.tasks.submission.commands import submit_command
+
+    given = {name: value for name, value in data.items() if value != ""}
+    return submit_command(peer, peer.home[TaskStore].get(id), action, text, given)
+
+
+def _report(
+    tasks: list[TaskSummary], change: str, notes: Sequence[Note] = (), *, is_plan: bool = False
+) -> Result[list[TaskSummary]]:
+    """Return the result of a change to one task, or to the tasks of a plan."""
+    lines = [format_change(task, f"{task.name} {change}" if is_plan else change) for task in tasks]
+    return Result(tasks, [*lines, *notes], json={"tasks": tasks} if is_plan else tasks[0].to_json())
+
+
+def format_change(task: TaskSummary, change: str) -> str:
+    """Return a task's ID with a change, unless the command still has to reach a coordinator."""
+    if task.pending_action:
+        change = f'"{task.pending_action}" takes effect when {task.coordinator} receives it'
+    return f"{bold(task.id[:ID_CHARS])}  {sanitize_line(change)}"

@@ -1,0 +1,120 @@
+"""Read and validate `.peer.toml`, which tells how to set up and check a repository.
+
+The file is read once, on the submitter, from the user's commit. The merge queue carries the values
+from there, so a result that edits the file changes nothing until the user has merged it.
+Unless the file sets `setup` or `check`, both are detected from the same commit.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from difflib import get_close_matches
+from typing import Any
+
+from peer.coding.tasks.git.command import Git
+from peer.coding.tasks.git.objects import list_tree, read_blob
+from peer.coding.tasks.repository.config_rules import (
+    CONFIG_FILE,
+    MAX_ENTRY_CHARS,
+    find_host_problem,
+    find_port_problem,
+)
+from peer.coding.tasks.repository.detection import detect_in_commit
+from peer.coding.tasks.wire.task_records import (
+    MAX_CHECK_MINUTES,
+    MAX_CONFIG_ENTRIES,
+    RepositoryConfig,
+)
+from peer.home.config.toml_source import decode_source, find_line, parse_toml
+from soma_protocol.errors import UsageError
+from soma_protocol.records import field_names, replace
+
+MAX_CONFIG_BYTES = 16 * 1024
+
+
+def read_repository_config(git: Git, commit: str) -> RepositoryConfig:
+    """Return the `.peer.toml` of a commit, with the detected commands if it sets none.
+
+    Raises:
+        UsageError: The file is invalid. The message has the line and the reason.
+        GitError: The commit cannot be read.
+    """
+    return build_repository_config(git, commit, _read_config_source(git, commit))
+
+
+def _read_config_source(git: Git, commit: str) -> str:
+    """Return the text of a commit's `.peer.toml`, or "" if it has none."""
+    entries = list_tree(git, commit)
+    file = entries.get(CONFIG_FILE)
+    if file is None and not any(path.startswith(f"{CONFIG_FILE}/") for path in entries):
+        return ""
+    if file is None or not file.mode.startswith("100"):
+        raise UsageError(f"{CONFIG_FILE} is a link or a directory; commit a regular file")
+    if file.size_bytes > MAX_CONFIG_BYTES:
+        raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
+    data = read_blob(git, file.object_id, MAX_CONFIG_BYTES)
+    return decode_source(CONFIG_FILE, data.removesuffix(b"\n") + b"\n")
+
+
+def sets_commands(source: str) -> bool:
+    """Return whether a `.peer.toml` turns detection off by setting a command, even an empty one."""
+    return bool(parse_toml(CONFIG_FILE, source).keys() & {"setup", "check"})
+
+
+def build_repository_config(git: Git, commit: str, source: str) -> RepositoryConfig:
+    """Return the configuration that a commit has with this text as its `.peer.toml`."""
+    config = _parse_config(source)
+    if not sets_commands(source):
+        detection = detect_in_commit(git, commit)
+        config = replace(
+            config, setup=detection.setup, check=detection.check, detected=detection.tools
+        )
+    return config
+
+
+def find_path_problem(path: object) -> str:
+    """Return why a path cannot be copied into a checkout, or "" if it can."""
+    if not isinstance(path, str) or not path.isprintable() or len(path) > MAX_ENTRY_CHARS:
+        return f"use a quoted path of at most {MAX_ENTRY_CHARS} printable characters"
+    components = path.removesuffix("/").lower().split("/")
+    if re.search(r"^~|[\\:]", path) or {"", ".", "..", ".git"} & {*components}:
+        return "use a path below the top of the repository, such as config/local.env"
+    return "patterns are not supported; name each file or directory" if "*" in path else ""
+
+
+_DERIVED_FIELDS = ("detected",)
+_LIST_KEYS: dict[str, Callable[[object], str]] = {
+    "copy": find_path_problem,
+    "hosts": find_host_problem,
+    "ports": find_port_problem,
+}
+
+
+def _parse_config(source: str) -> RepositoryConfig:
+    values = parse_toml(CONFIG_FILE, source)
+    for key, value in values.items():
+        if problem := _find_value_problem(key, value):
+            raise UsageError(f"{CONFIG_FILE}, line {find_line(source, (key,))}: {problem}")
+    lists = {key: tuple(dict.fromkeys(values[key])) for key in _LIST_KEYS if key in values}
+    return RepositoryConfig(**values | lists)
+
+
+def _find_value_problem(key: str, value: Any) -> str:
+    known_keys = [name for name in field_names(RepositoryConfig) if name not in _DERIVED_FIELDS]
+    if key not in known_keys:
+        choices = get_close_matches(key, known_keys, 1) or known_keys
+        return f"unknown key {key[:40]!r}; use {', '.join(choices)}"
+    if key == "timeout":
+        is_valid = type(value) is int and 1 <= value <= MAX_CHECK_MINUTES
+        return "" if is_valid else f"timeout: use 1 to {MAX_CHECK_MINUTES} minutes, without quotes"
+    if key not in _LIST_KEYS:
+        is_valid = isinstance(value, str) and "\0" not in value
+        return "" if is_valid else f"{key}: expected one shell command in quotes"
+    limit = MAX_CONFIG_ENTRIES
+    if not isinstance(value, list) or len(value) > limit:
+        return f"{key}: expected a list in square brackets, of at most {limit} entries"
+    for entry in value:
+        if problem := _LIST_KEYS[key](entry):
+            return f"{key}: invalid entry {repr(entry)[:60]}; {problem}"
+    return ""

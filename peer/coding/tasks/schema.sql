@@ -1,0 +1,312 @@
+-- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
+
+-- The task queue. Up to `cost_limit`, the columns are the fields of `rows.Task`, which describes
+-- them. Records are stored as JSON. The row of a task's coordinator is authoritative; every other
+-- row is a replica of the highest (`term`, `revision`) seen.
+CREATE TABLE IF NOT EXISTS task (
+    row_id             INTEGER PRIMARY KEY,
+    id                 TEXT NOT NULL UNIQUE,
+    key                TEXT,
+    text               TEXT NOT NULL,
+    method             TEXT NOT NULL,
+    options            TEXT NOT NULL,
+    origin             TEXT NOT NULL,
+    priority           INTEGER NOT NULL,
+    state              TEXT NOT NULL,
+    open_dependencies  INTEGER NOT NULL,
+    awaiting_approval  INTEGER NOT NULL,
+    not_before_ms      INTEGER NOT NULL,
+    since_ms           INTEGER NOT NULL,
+    attempt            INTEGER NOT NULL DEFAULT 0,
+    failed_attempts    INTEGER NOT NULL DEFAULT 0,
+    interruptions      INTEGER NOT NULL DEFAULT 0,
+    slot               INTEGER,
+    cause              TEXT,
+    depth              INTEGER NOT NULL,
+    result             TEXT,
+    result_metadata    TEXT NOT NULL DEFAULT '{}',
+    reason             TEXT NOT NULL DEFAULT '',
+    reason_code        TEXT NOT NULL DEFAULT '',
+    added_at           INTEGER NOT NULL,
+    assignee           TEXT,
+    name               TEXT,
+    plan               TEXT,
+    question           TEXT,
+    incidents          TEXT NOT NULL DEFAULT '[]',
+    submitter          TEXT NOT NULL DEFAULT '',
+    coordinator        TEXT NOT NULL DEFAULT '',
+    term               INTEGER NOT NULL DEFAULT 1,
+    revision           INTEGER NOT NULL DEFAULT 0,
+    code               TEXT NOT NULL DEFAULT '{}',
+    processed_commands INTEGER NOT NULL DEFAULT 0,
+    chat_messages TEXT NOT NULL DEFAULT '',
+    pending_commands   TEXT NOT NULL DEFAULT '[]',
+    lease_ms           INTEGER NOT NULL DEFAULT 0,
+    carried_term       INTEGER NOT NULL DEFAULT 0,
+    cost_limit         INTEGER NOT NULL DEFAULT 0,
+    -- The home's age when the task was seen to be finished.
+    finished_day       INTEGER,
+    -- On the submitter, the state in which the coordinator of a `submitted` task should continue.
+    resume_state       TEXT NOT NULL DEFAULT 'waiting',
+    -- On a worker, the texts that came with the attempt's `Assignment`.
+    context_files      TEXT NOT NULL DEFAULT '{}'
+);
+CREATE UNIQUE INDEX IF NOT EXISTS task_key ON task (key) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS task_open ON task (priority, row_id) WHERE state = 'open';
+CREATE INDEX IF NOT EXISTS task_due ON task (open_dependencies + awaiting_approval, not_before_ms)
+    WHERE state = 'waiting';
+CREATE INDEX IF NOT EXISTS task_scheduled ON task (not_before_ms) WHERE state = 'scheduled';
+CREATE INDEX IF NOT EXISTS task_cause ON task (cause) WHERE cause IS NOT NULL;
+CREATE INDEX IF NOT EXISTS task_running ON task (slot) WHERE state = 'running';
+-- These conditions use OR, because SQLite builds a temporary table for an IN list on every write.
+CREATE INDEX IF NOT EXISTS task_finished ON task (since_ms)
+    WHERE state = 'done' OR state = 'failed' OR state = 'cancelled';
+CREATE INDEX IF NOT EXISTS task_plan ON task (plan) WHERE plan IS NOT NULL;
+CREATE INDEX IF NOT EXISTS task_needs_user ON task (since_ms)
+    WHERE state = 'review' OR state = 'needs_input' OR state = 'failed';
+CREATE INDEX IF NOT EXISTS task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
+CREATE INDEX IF NOT EXISTS task_handoff ON task (submitter) WHERE json_extract(origin, '$.is_handoff');
+CREATE INDEX IF NOT EXISTS task_merging ON task (since_ms) WHERE state = 'merging';
+-- The second column is whether the task is archived; see `TaskStore.list_by_queue`.
+CREATE INDEX IF NOT EXISTS task_queue ON task (
+    json_extract(code, '$.queue'),
+    (state = 'done' AND pending_commands = '[]' AND json_extract(code, '$.merged') IS 1
+        AND coalesce(json_extract(code, '$.first_revision'), 0) = 0),
+    id
+) WHERE json_extract(code, '$.queue') IS NOT NULL;
+-- Every idle tick looks for tasks in these states.
+CREATE INDEX IF NOT EXISTS task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
+
+CREATE TRIGGER IF NOT EXISTS task_merged AFTER UPDATE OF code ON task
+WHEN json_extract(NEW.code, '$.merged') IS 1 AND json_extract(OLD.code, '$.merged') IS NOT 1
+    AND json_extract(NEW.code, '$.queue') IS NOT NULL
+BEGIN
+    INSERT INTO merge_queue_change (queue) VALUES (json_extract(NEW.code, '$.queue'))
+    ON CONFLICT (queue) DO UPDATE SET change_count = change_count + 1;
+END;
+
+CREATE TRIGGER IF NOT EXISTS task_changed
+AFTER UPDATE OF state, reason, result, result_metadata, code, assignee, open_dependencies,
+    awaiting_approval, processed_commands, chat_messages, options, incidents, origin ON task
+WHEN NEW.coordinator = ''
+BEGIN UPDATE task SET revision = revision + 1 WHERE row_id = NEW.row_id; END;
+
+-- A task waits for each of its dependencies.
+CREATE TABLE IF NOT EXISTS task_dependency (
+    dependency_row_id INTEGER NOT NULL,
+    task_row_id       INTEGER NOT NULL,
+    PRIMARY KEY (dependency_row_id, task_row_id)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS task_dependency_task ON task_dependency (task_row_id);
+
+-- Notes for the agent that runs a task; see `peer.coding.tasks.storage.rows.TaskNote`.
+CREATE TABLE IF NOT EXISTS task_note (
+    row_id      INTEGER PRIMARY KEY,
+    task_row_id INTEGER NOT NULL,
+    sender      TEXT NOT NULL,
+    text        TEXT NOT NULL,
+    at          INTEGER NOT NULL,
+    delivered   INTEGER NOT NULL DEFAULT 0,
+    question    TEXT
+);
+CREATE INDEX IF NOT EXISTS task_note_task ON task_note (task_row_id, delivered);
+
+-- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
+CREATE TABLE IF NOT EXISTS task_attempt (
+    task_row_id INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    worker      TEXT NOT NULL,
+    outcome     TEXT,
+    PRIMARY KEY (task_row_id, attempt)
+) WITHOUT ROWID;
+
+-- The fields of `EventRecord`. An `author` or a `machine` of '' is the local peer.
+CREATE TABLE IF NOT EXISTS task_event (
+    task_row_id INTEGER NOT NULL,
+    seq         INTEGER NOT NULL,
+    term        INTEGER NOT NULL,
+    author      TEXT NOT NULL,
+    at          INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    kind        TEXT NOT NULL,
+    machine     TEXT NOT NULL,
+    text        TEXT NOT NULL,
+    PRIMARY KEY (task_row_id, seq)
+) WITHOUT ROWID;
+
+-- The peers to which a coordinator sends a task's record, and the `revision` that each was sent
+-- last. A peer that is also a standby has a second row, for its checkpoints.
+CREATE TABLE IF NOT EXISTS task_subscriber (
+    task_row_id   INTEGER NOT NULL,
+    address       TEXT NOT NULL,
+    sent_revision INTEGER NOT NULL DEFAULT -1,
+    is_standby    INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (task_row_id, address, is_standby)
+) WITHOUT ROWID;
+
+-- The tasks for which this peer is a standby; see `peer.coding.tasks.storage.standby.StandbyEntry`.
+CREATE TABLE IF NOT EXISTS task_standby (
+    submitter  TEXT NOT NULL,
+    task_id    TEXT NOT NULL,
+    succession BLOB NOT NULL,
+    term       INTEGER NOT NULL,
+    submission TEXT NOT NULL,
+    checkpoint TEXT NOT NULL,
+    queue_id   TEXT NOT NULL,
+    roots      TEXT NOT NULL,
+    is_active  INTEGER NOT NULL,
+    day        INTEGER NOT NULL,
+    own_record BLOB NOT NULL DEFAULT x'',
+    PRIMARY KEY (submitter, task_id)
+);
+
+-- `state` is a `MergeQueueState`. `path` is the user's repository, or '' on other peers. On a
+-- submitter whose queue runs elsewhere, `submitted_state` is the state that it submitted last.
+-- On a standby, it is the state that it received last.
+CREATE TABLE IF NOT EXISTS merge_queue (
+    id              TEXT PRIMARY KEY,
+    submitter       TEXT NOT NULL,
+    coordinator     TEXT NOT NULL,
+    path            TEXT NOT NULL,
+    state           TEXT NOT NULL,
+    submitted_state TEXT
+) WITHOUT ROWID;
+
+-- The merge queues whose branch in the user's repository, or whose working directories, may be out
+-- of date on this machine. `change_count` grows with every change.
+CREATE TABLE IF NOT EXISTS merge_queue_change (
+    queue        TEXT PRIMARY KEY,
+    change_count INTEGER NOT NULL DEFAULT 1
+) WITHOUT ROWID;
+
+-- The runs of agents and remote workers on tasks; see `peer.coding.tasks.storage.rows.AgentRun`.
+CREATE TABLE IF NOT EXISTS agent_run (
+    row_id           INTEGER PRIMARY KEY,
+    task_row_id      INTEGER NOT NULL,
+    attempt          INTEGER NOT NULL,
+    engine           TEXT NOT NULL,
+    model            TEXT NOT NULL,
+    session_id       TEXT,
+    started_at       INTEGER NOT NULL,
+    ended_at         INTEGER,
+    tokens           INTEGER NOT NULL DEFAULT 0,
+    micro_usd        INTEGER NOT NULL DEFAULT 0,
+    reason           TEXT NOT NULL DEFAULT '',
+    state            TEXT NOT NULL DEFAULT 'idle',
+    -- Set once the engine has reported its model, which then replaces `model`.
+    requested_model  TEXT,
+    -- 0 if one peer did the work for another, and this peer only coordinated it.
+    is_own           INTEGER NOT NULL DEFAULT 1,
+    -- Set if this peer assigned the run to a pool worker, and reports its cost.
+    is_pool_run      INTEGER NOT NULL DEFAULT 0,
+    -- Set if the engine has stated that the run costs nothing.
+    is_free          INTEGER NOT NULL DEFAULT 0,
+    -- A run outlives its task, so it keeps the names under which its cost is reported.
+    project          TEXT NOT NULL DEFAULT '',
+    labels           TEXT NOT NULL DEFAULT '',
+    submitter        TEXT NOT NULL DEFAULT '',
+    is_private       INTEGER NOT NULL DEFAULT 1
+);
+CREATE INDEX IF NOT EXISTS agent_run_task ON agent_run (task_row_id, row_id);
+CREATE INDEX IF NOT EXISTS agent_run_start ON agent_run (started_at);
+CREATE INDEX IF NOT EXISTS agent_run_last ON agent_run (coalesce(ended_at, started_at));
+
+-- The lessons of local attempts. `insight_id` and `digest` are set once a lesson is published.
+CREATE TABLE IF NOT EXISTS lesson (
+    task_row_id INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    text        TEXT NOT NULL,
+    insight_id  TEXT,
+    digest      TEXT,
+    -- The address of the pool worker that wrote it, or '' for the local peer.
+    worker      TEXT NOT NULL DEFAULT '',
+    -- Whether it waits for the user to read and approve it.
+    is_held     INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (task_row_id, attempt)
+) WITHOUT ROWID;
+
+-- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer. `key`:
+-- its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.
+CREATE TABLE IF NOT EXISTS task_result (
+    row_id   INTEGER PRIMARY KEY,
+    task_id  TEXT NOT NULL,
+    attempt  INTEGER NOT NULL,
+    worker   TEXT NOT NULL,
+    key      TEXT,
+    outcome  TEXT NOT NULL,
+    labels   TEXT NOT NULL,
+    keywords TEXT NOT NULL,
+    day      INTEGER NOT NULL,
+    UNIQUE (task_id, attempt, worker)
+);
+CREATE INDEX IF NOT EXISTS task_result_worker ON task_result (worker, row_id);
+
+-- The id prefixes of the insights that a task's agent has seen. `verdict`: its rating, or NULL.
+CREATE TABLE IF NOT EXISTS task_insight (
+    task_row_id INTEGER NOT NULL,
+    insight_id  TEXT NOT NULL,
+    verdict     TEXT,
+    PRIMARY KEY (task_row_id, insight_id)
+) WITHOUT ROWID;
+
+-- Received commits and files that have not been unpacked; see `peer.coding.tasks.storage.transfers`. A
+-- `channel` is another peer and a repository.
+CREATE TABLE IF NOT EXISTS transfer_pending (
+    row_id      INTEGER PRIMARY KEY,
+    item        TEXT NOT NULL,
+    sender      TEXT NOT NULL,
+    purpose     TEXT NOT NULL,
+    channel     TEXT NOT NULL,
+    task        TEXT NOT NULL,
+    term        INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    base        TEXT NOT NULL,
+    attachments TEXT NOT NULL
+);
+
+-- The commits known on each channel. `last_use` is a counter; the lowest is evicted first.
+CREATE TABLE IF NOT EXISTS transfer_commit (
+    channel   TEXT NOT NULL,
+    hash      TEXT NOT NULL,
+    sent      INTEGER NOT NULL DEFAULT 0,
+    confirmed INTEGER NOT NULL DEFAULT 0,
+    verified  INTEGER NOT NULL DEFAULT 0,
+    last_use  INTEGER NOT NULL,
+    PRIMARY KEY (channel, hash)
+) WITHOUT ROWID;
+
+-- The git bundles that were sent on each channel.
+CREATE TABLE IF NOT EXISTS transfer_bundle (
+    row_id      INTEGER PRIMARY KEY,
+    channel     TEXT NOT NULL,
+    heads       TEXT NOT NULL,
+    parts       TEXT NOT NULL,
+    is_reusable INTEGER NOT NULL
+);
+
+-- Commits that another peer named and that await verification. `subject` is the id of a task or a
+-- merge queue.
+CREATE TABLE IF NOT EXISTS transfer_claim (
+    subject TEXT NOT NULL,
+    hash    TEXT NOT NULL,
+    role    TEXT NOT NULL,
+    channel TEXT NOT NULL,
+    PRIMARY KEY (subject, hash, role)
+) WITHOUT ROWID;
+
+-- Refused transfers. `subject` is the id of a task, or a channel.
+CREATE TABLE IF NOT EXISTS transfer_error (
+    subject    TEXT PRIMARY KEY,
+    attempt    INTEGER NOT NULL,
+    reason     TEXT NOT NULL,
+    is_fixable INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- The tasks that sessions submitted. `seen_cause`: the end of the task that the session was shown.
+CREATE TABLE IF NOT EXISTS agent_task (
+    task_id    TEXT PRIMARY KEY,
+    session_id INTEGER NOT NULL,
+    wake_depth INTEGER NOT NULL,
+    seen_cause TEXT
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS agent_task_session ON agent_task (session_id);

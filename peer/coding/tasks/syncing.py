@@ -1,0 +1,98 @@
+"""Bring the stored tasks up to date before they are shown or changed.
+
+The functions import their dependencies lazily, because `peer status` loads this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from peer.coding.tasks.policy.hooks import ResultHooks
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.wire.tasks import SETTLED_STATES
+from peer.home.caller import Caller
+from peer.home.clock import sleep_ms
+from peer.home.extension_points import list_hooks
+from peer.home.storage import state_keys
+from soma_protocol.errors import SomaError, TimedOutError
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.coding.tasks.storage.rows import Task
+    from peer.coding.tasks.views.models import TaskSummary
+    from peer.home.local_peer import LocalPeer
+
+POLL_INTERVAL_MS = 250
+_RUNNING_TICK_WAIT_MS = 8_000
+_SILENCE_CHECK_INTERVAL_MS = 30_000
+
+
+def sync_tasks(peer: LocalPeer) -> str | None:
+    """Tick if tasks are shared with other peers and their stored state may be out of date.
+
+    Returns:
+        A warning if that has failed, otherwise None.
+    """
+    if peer.folder is None or not peer.home[TaskStore].has_shared():
+        return None
+    from peer.bus.mail.mailbox import poll_for_changes
+
+    try:
+        poll = poll_for_changes(peer.home, peer.identity)
+        has_input = poll.changes or peer.home.received.count_ready_items()
+        if not poll.warning and (
+            has_input or peer.home.problems.get_outage() or is_check_due(peer)
+        ):
+            complete_tick(peer)
+    except SomaError as error:
+        return f"cannot sync the tasks: {error}"
+    return poll.warning
+
+
+def is_check_due(peer: LocalPeer) -> bool:
+    """Return whether to tick without new input, because a silent coordinator sends none."""
+    elapsed_ms = peer.clock.wall_ms() - peer.home.state.get(state_keys.LAST_WALL_MS)
+    return abs(elapsed_ms) > _SILENCE_CHECK_INTERVAL_MS and any(
+        task.state not in SETTLED_STATES or task.pending_action not in (None, "merged")
+        for task in peer.home[TaskStore].list_own_replicas()
+    )
+
+
+def complete_tick(peer: LocalPeer) -> None:
+    """Tick after any running tick, which is likely on a machine that has just woken.
+
+    Raises:
+        SomaError: The other tick takes too long, or this one could not process its input.
+    """
+    from peer.service.tick.hosts import tick_peer
+
+    peer = replace(peer, caller=Caller())  # Items that a tick sends are no session's.
+    deadline_ms = peer.clock.monotonic_ms() + _RUNNING_TICK_WAIT_MS
+    while (state := tick_peer(peer).state) == "busy":
+        if peer.clock.monotonic_ms() >= deadline_ms:
+            raise TimedOutError("a tick is still running; try again in a moment")
+        sleep_ms(POLL_INTERVAL_MS)
+    if state == "paused":
+        raise SomaError("this peer is paused; see `peer status`")
+
+
+def refresh_results(peer: LocalPeer) -> None:
+    """Notice changes of results that were made outside peer, such as a merge by hand."""
+    for hooks in list_hooks(ResultHooks):
+        hooks.refresh(peer)
+
+
+def offer_results(peer: LocalPeer, tasks: Sequence[Task]) -> None:
+    """Bring the results of tasks into the user's repository now, which a worker does only later."""
+    for hooks in list_hooks(ResultHooks):
+        hooks.offer_results(peer, tasks)
+
+
+def start_worker_for(peer: LocalPeer, tasks: Sequence[Task]) -> list[TaskSummary]:
+    """Start a worker if any task can run, and return the summaries of some changed tasks."""
+    from peer.coding.tasks.dispatch.launcher import start_worker
+    from peer.coding.tasks.views.tasks import summarize_task
+
+    start_worker(peer)
+    return [summarize_task(peer, task) for task in tasks]

@@ -1,0 +1,106 @@
+"""Read the ends and the costs of an agent's tasks from the database of its host.
+
+`peer.coding.tasks.turns.tasks` adds these tasks, each with a cause in the agent's own database.
+An agent without such a cause never opens its host's database here. Every tick of an agent imports
+this module, so it needs only the storage layer.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from contextlib import closing, suppress
+
+from peer.agents.turns.store import Cause, TurnStore
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.store import TaskStore
+from peer.home.agent_facts import (
+    find_host_folder,
+    get_agent_directory,
+    is_agent_home,
+    list_agent_folders,
+)
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home, open_home_in
+from peer.home.text import Row
+from soma_protocol.errors import NotFoundError, UsageError
+
+
+def list_ended_tasks(agent: LocalPeer) -> list[Cause]:
+    """Return the awaited causes whose tasks have ended or are missing, with their texts."""
+    awaited = [
+        cause for cause in agent.home[TurnStore].list_causes("awaited") if cause.kind == "task"
+    ]
+    host_folder = find_host_folder(agent.folder) if awaited else None
+    if host_folder is None:
+        return []
+    # This is read first, because a running turn may be about to commit a task.
+    running = agent.home[TurnStore].get_running_turn()
+    ended = []
+    with closing(open_home_in(host_folder)) as host_home:
+        for cause in awaited:
+            is_being_added = running is not None and running.id == cause.parent_turn
+            if end := _describe_end(host_home, cause.subject, is_being_added=is_being_added):
+                ended.append(cause._replace(text=f"Your task {cause.subject[:8]} {end}."))
+    return ended
+
+
+def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str:
+    """Return how a task has ended, as a predicate, or "" if it has not."""
+    with suppress(NotFoundError):
+        state = host_home[TaskStore].get(task_id).state
+        return {"done": "is done", "failed": "has failed", "cancelled": "was cancelled"}.get(
+            state, ""
+        )
+    reasons = "adding it was interrupted, it was deleted, or you have moved since"
+    return "" if is_being_added else f"does not exist on this machine: {reasons}"
+
+
+def describe_task(host: LocalPeer, task_id: str) -> Row | None:
+    """Return the fields of a task's `Span`, or None if the machine does not have the task."""
+    try:
+        task = host.home[TaskStore].get(task_id)
+    except (NotFoundError, UsageError):
+        return None
+    tokens, micro_usd = host.home[TaskStore].sum_task_usage(task)
+    has_ended = task.state in ("done", "failed", "cancelled")
+    return {
+        "state": task.state if has_ended or task.state == "running" else "waiting",
+        "result": task.result or "",
+        "start_ms": task.added_at,
+        "end_ms": task.since_ms if has_ended else None,
+        "tokens": tokens,
+        "cost": micro_usd / 1e6,
+    }
+
+
+def find_agent_folder(host: LocalPeer, name: str) -> str | None:
+    """Return the identity directory of one of a host's agents, or None if it has no such agent."""
+    folders = list_agent_folders(host.folder)
+    return next(
+        (path for path in folders if os.path.basename(path).partition(".")[0] == name), None
+    )
+
+
+def list_hidden_directories(host: LocalPeer, tasks: Iterable[Task]) -> tuple[str, ...]:
+    """Return the agents' directories that the turns which added some tasks could not read.
+
+    Raises:
+        HomeError: An agent's database cannot be read, so its directory is unknown.
+    """
+    authors = {task.origin.turn_agent for task in tasks} - {""}
+    directories = []
+    for folder in list_agent_folders(host.folder) if authors else ():
+        if authors != {os.path.basename(folder).partition(".")[0]}:
+            with closing(open_home_in(folder)) as home:
+                directories += [get_agent_directory(home)] if is_agent_home(home) else []
+    return tuple(directories)
+
+
+def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:
+    """Return what an agent's tasks and their subtasks have cost since a time, in micro-USD."""
+    host_folder = find_host_folder(agent.folder)
+    if host_folder is None:
+        return 0
+    with closing(open_home_in(host_folder)) as host_home:
+        return host_home[TaskStore].sum_agent_cost(agent.name, since_ms)

@@ -1,0 +1,422 @@
+"""Add an agent's tasks, and describe them for its briefing.
+
+A task is submitted on the agent's host, so that the user handles it like any other. It runs on that
+machine, in the sandbox, with the agent's engines, and only returns a result (TEAM-80). Whatever it
+sent or published would carry the host's signature, and whatever it looked up would be the host's
+knowledge. `supervision` stops it with the agent.
+
+Its cause is committed first, so a crash between the two databases leaves a cause without a task,
+which the next turn is told about, and never a task without a cause.
+
+The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
+that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a
+task. Either tells the owner, and the agent adds no further task until `peer agent resume`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+
+from peer.agents.definition.config import load_agent_config
+from peer.agents.definition.directory import read_checklist
+from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
+from peer.agents.peers import open_host
+from peer.agents.turns.causes import is_item_cause
+from peer.agents.turns.limits import compute_remaining_budget
+from peer.agents.turns.outcomes import await_outcome, list_outcomes
+from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
+from peer.bus.mail.sender import find_message
+from peer.coding.tasks.budgets import limits as budgets
+from peer.coding.tasks.dispatch.team_work import find_overlapping_work
+from peer.coding.tasks.lifecycle.methods import list_automatic_skills, uses_agent
+from peer.coding.tasks.lifecycle.states import OPEN_STATES
+from peer.coding.tasks.policy.provenance import list_involved_peers
+from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.submission.input_files import read_input_files, refuse_credentials
+from peer.coding.tasks.submission.prepare import prepare_tasks
+from peer.coding.tasks.submission.request import NewTask
+from peer.coding.tasks.submission.submit import submit_tasks
+from peer.coding.tasks.turns.supervision import list_missing_grants
+from peer.coding.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import identify_repository
+from peer.home.secrets import mask_secrets
+from peer.home.text import Row, one_line, truncate
+from peer.home.validation import validate_text
+from peer.knowledge.insights.team_work import measure_overlap
+from peer.platform.shell import quote_argument
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.charter_rules import evaluate_run_policy
+from peer.trust.governance.refresh import read_local_documents
+from peer.trust.governance.secret_screening import refuse_secrets
+from peer.trust.policy import Action, allows, find_allowed_ids
+from soma_protocol import DAY_MS
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+
+MAX_OPEN_TASKS = 5  # Both counts include subtasks.
+MAX_DAILY_TASKS = 20  # The budget alone would not stop an engine that costs nothing.
+MAX_REPETITIONS = 3  # Turns within `RECENT_DAYS` that try to repeat a task.
+RECENT_DAYS = 7
+MAX_RESULT_CHARS = 4_000  # For a task whose end has caused the turn.
+_MIN_BUDGET_MICRO_USD = 10_000
+_SUMMARY_CHARS = 200
+_SIMPLE_METHODS = (AGENT, "echo", "noop", "sleep")
+# A refusal's cause has one of these subjects, followed by the id of the turn.
+_REFUSED = "refused-"
+_REPEATED = "repeated-"
+_REFUSAL_HEADING = "Your tasks were stopped because you repeated them. Your owner allows new ones."
+_TASKS_LOCK = "tasks.lock"
+
+
+class RepeatedTaskError(UsageError):
+    """A task repeats an open or recent one."""
+
+
+def add_task(
+    agent: LocalPeer,
+    text: str,
+    *,
+    kind: TaskKind = "change",
+    attach: Sequence[str] = (),
+    repository: str = "",
+    method: str = "",
+    goal: str = "",
+    budget: float = 0,
+    risky: bool = False,
+) -> Task:
+    """Submit a task for the agent's running turn, and return it. Its end starts a later turn.
+
+    Args:
+        agent: The agent, which a Python function has as `turn.peer.local`.
+        text: The description. The task's agent sees nothing else of this turn.
+        kind: Whether the task changes its repository, or only reports on it.
+        attach: Paths of files in the agent's directory for the task to read.
+        repository: The path of a repository that `peer agent add --repo` has granted.
+        method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
+        goal: The id of the goal that the task serves.
+        budget: Its limit in dollars. The default is half of what is available today.
+        risky: Whether a steward must approve it first.
+
+    Raises:
+        UsageError: No turn is running, an argument is invalid, or a guard refuses the task.
+        HumanNeededError: Only the owner or a steward can allow the task.
+    """
+    if agent.folder is None:
+        raise UsageError("a simulation runs no tasks", "do the work in the turn")
+    # A model may call several tools at once, and each call must see the tasks of the others.
+    with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
+        turn = find_calling_turn(agent)
+        if turn is None:
+            raise UsageError("the turn has ended, so it cannot add a task")
+        _require_not_held(agent)
+        text = validate_text(text)
+        refuse_secrets(agent, text, "the task")
+        read_local_documents(agent)  # The charter may be newer than the last tick.
+        read_local_documents(host)
+        try:
+            path = _resolve_repository(agent, repository)
+            arguments = [text, path, kind, method, list(attach), risky]
+            entry = replay_action(agent, turn, "task", arguments)
+            if entry is not None and host.home[TaskStore].exists(entry.result or ""):
+                return host.home[TaskStore].get(entry.result or "")
+            method = _validate_method(host, method or infer_method(text))
+            _refuse_stale(agent, turn, goal)
+            _refuse_duplicate(agent, host, turn, text, path)
+            _check_counts(agent, host)
+            engines = load_agent_config(agent.home).engines if uses_agent(host, method) else ()
+            options = TaskOptions(
+                kind=kind,
+                engine=" ".join(engines),
+                private=True,  # It then leaves no announcement, lesson or rating.
+                repo=path,
+                labels=tuple(goal.split()),
+                budget=_choose_budget(agent, host, budget),
+            )
+            request = NewTask(text, method, options)
+            return _submit(agent, host, turn, request, attach, arguments, risky=risky)
+        except (UsageError, HumanNeededError) as error:
+            _record_refusal(agent, turn, text, error)
+            raise
+
+
+def _require_not_held(agent: LocalPeer) -> None:
+    held = agent.home[TurnStore].list_causes("held")
+    held += [outcome for cause in held for outcome in list_outcomes(agent, cause.journal_id)]
+    if any(cause.kind == "task" for cause in held):
+        raise HumanNeededError(
+            "your tasks are stopped, because they may be a loop",
+            f"your owner can allow more with `peer agent resume {agent.name}`",
+        )
+
+
+def _resolve_repository(agent: LocalPeer, repository: str) -> str:
+    """Return the granted repository that has a path, or "" for none."""
+    if not repository:
+        return ""
+    if "\0" in repository:
+        raise UsageError("the repository is not a valid path")
+    config = load_agent_config(agent.home)
+    path = os.path.realpath(os.path.join(config.directory, repository))
+    if path not in config.repositories:
+        raise HumanNeededError(
+            f"your tasks may not use {path} (allowed: {', '.join(config.repositories) or 'none'})",
+            f"your owner can allow it with `peer agent add {agent.name} --repo "
+            f"{quote_argument(path)}`",
+        )
+    return path
+
+
+def _list_recent_tasks(agent: LocalPeer, host: LocalPeer) -> list[Task]:
+    """Return the agent's open tasks and those that have ended recently, newest first."""
+    since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
+    tasks = host.home[TaskStore].list_by_agent(agent.name)
+    return [task for task in tasks if not task.is_finished or task.since_ms > since_ms]
+
+
+def _validate_method(host: LocalPeer, method: str) -> str:
+    if method not in _SIMPLE_METHODS:
+        skills = [skill.name for skill in list_automatic_skills(host) if skill.name != PLAN]
+        if method not in skills:
+            raise UsageError(
+                f"a turn cannot use the method {method[:40]!r}",
+                f"leave it out, or choose from {', '.join([*_SIMPLE_METHODS, *skills])}",
+            )
+    return method
+
+
+def _list_turn_causes(agent: LocalPeer, turn: TurnRecord) -> list[Cause]:
+    """Return the causes that have started a turn. Those of a continuation are its outcomes."""
+    causes = agent.home[TurnStore].list_causes("pending", "arrived")
+    return [cause for cause in causes if cause.turn_id == turn.id and not cause.is_served]
+
+
+def _refuse_stale(agent: LocalPeer, turn: TurnRecord, goal: str) -> None:
+    """Raise `UsageError` if the goal is not current, or all causes of the turn are out of date."""
+    goal_ids = [entry.id for entry in get_authorization(agent).policy.goals]
+    if goal and goal not in goal_ids:
+        raise UsageError(
+            f"the goal {goal[:40]!r} is retired or unknown",
+            f"the current goals are: {', '.join(goal_ids) or 'none'}",
+        )
+    reasons = [_explain_staleness(agent, turn, cause) for cause in _list_turn_causes(agent, turn)]
+    if reasons and all(reasons):
+        raise UsageError(f"the reason for this turn is out of date: {reasons[0]}", "end the turn")
+
+
+def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
+    """Return what has happened to a cause since its turn began, or "" if it still holds."""
+    if is_item_cause(cause.kind):
+        message = find_message(agent, cause.subject)
+        if message is None or not find_allowed_ids(agent, Action.WAKE, [message]):
+            return f"message {cause.subject[:8]} was erased, or its sender is no longer trusted"
+        later = [
+            other
+            for other in agent.home.messages.list_thread(message.thread)
+            if other.row_id > turn.after_row_id and not (other.is_local or other.auto)
+            if other.kind in ("note", "question", "answer", "alert")
+        ]
+        if find_allowed_ids(agent, Action.WAKE, later):
+            return f"message {cause.subject[:8]} has been answered or amended"
+    elif cause.kind == "charter" or (cause.routine and not cause.reports_to_owner):
+        checklist = read_checklist(load_agent_config(agent.home).directory)
+        if not (get_authorization(agent).policy.goals or checklist):
+            return "no goal is left"
+    elif cause.kind == "task":
+        with open_host(agent) as host:
+            tasks = host.home[TaskStore]
+            if tasks.exists(cause.subject) and not tasks.get(cause.subject).is_finished:
+                return f"task {cause.subject[:8]} was restarted"
+    return ""
+
+
+def _extract_words(text: str) -> frozenset[str]:
+    return frozenset(re.findall(r"\w+", text.casefold()))
+
+
+def _refuse_duplicate(
+    agent: LocalPeer, host: LocalPeer, turn: TurnRecord, text: str, path: str
+) -> None:
+    """Raise `UsageError` if a task repeats a recent one, or overlaps work that is under way."""
+    # A person or a routine may ask for the same work again. Both start a chain, at depth 0.
+    is_requested = any(
+        (cause.kind == "message" or cause.routine not in ("", HEARTBEAT)) and not cause.depth
+        for cause in _list_turn_causes(agent, turn)
+    )
+    recent = [] if is_requested else _list_recent_tasks(agent, host)
+    for task in (*host.home[TaskStore].list_by_state(OPEN_STATES), *recent):
+        is_similar = not task.is_finished and measure_overlap(text, task.text)
+        is_same = _extract_words(text) == _extract_words(task.text)
+        if task.is_own and task.options.repo == path and (is_same or is_similar):
+            raise RepeatedTaskError(
+                f"the task repeats task {task.id[:8]}, whose state is {task.state}",
+                "do not add it again",
+            )
+    repository = identify_repository(path) if path else None
+    for work in find_overlapping_work(agent, text, repository=repository):
+        # The host's heartbeat is older than its database, which was just searched.
+        if work.state == "announced" or work.peer != host.name:
+            raise UsageError(
+                f"the task overlaps the work of {work.peer}: {one_line(work.text, 80)}",
+                f"ask {work.peer} about it",
+            )
+
+
+def _check_counts(agent: LocalPeer, host: LocalPeer) -> None:
+    tasks = _list_recent_tasks(agent, host)
+    if sum(not task.is_finished for task in tasks) >= MAX_OPEN_TASKS:
+        raise UsageError(f"you have {MAX_OPEN_TASKS} open tasks", "wait until one has ended")
+    since_ms = agent.clock.wall_ms() - DAY_MS
+    if sum(task.added_at > since_ms for task in tasks) >= MAX_DAILY_TASKS:
+        raise UsageError(f"you have added {MAX_DAILY_TASKS} tasks within 24 hours", "wait")
+
+
+def _choose_budget(agent: LocalPeer, host: LocalPeer, dollars: float) -> int:
+    """Return a task's budget in micro-USD: the requested one, or half of what is available."""
+    if not 0 <= dollars <= budgets.MAX_BUDGET_DOLLARS:
+        raise UsageError("the budget is invalid", "give it in dollars, or leave it out")
+    reserved = sum(
+        max(task.options.budget - budgets.sum_cost(host, task), 0)
+        for task in _list_recent_tasks(agent, host)
+        if not task.is_finished
+    )
+    available = max(compute_remaining_budget(agent) - reserved, 0)
+    budget = budgets.to_micro_usd(dollars) or max(available // 2, _MIN_BUDGET_MICRO_USD)
+    if budget > available:
+        raise UsageError(
+            f"only {budgets.format_dollars(available)} of your daily budget is neither spent nor "
+            "reserved for your open tasks",
+            "wait, or choose a smaller budget",
+        )
+    return budget
+
+
+def _submit(
+    agent: LocalPeer,
+    host: LocalPeer,
+    turn: TurnRecord,
+    request: NewTask,
+    attach: Sequence[str],
+    arguments: object,
+    *,
+    risky: bool,
+) -> Task:
+    """Apply the agent's own charter, which may be stricter than its host's, and add the task."""
+    methods = [request.method, AGENT] if uses_agent(host, request.method) else [request.method]
+    decision = evaluate_run_policy(agent, methods)
+    if decision.verdict == "forbidden":
+        raise HumanNeededError(decision.rule, "only a steward can change that")
+    if not get_authorization(agent).may_act:
+        raise HumanNeededError("a steward has halted or removed you", "end the turn")
+    reason = f"{agent.name} marked the task as risky" if risky else ""
+    origin = TaskOrigin(
+        by_agent=True,
+        agent=agent.name,
+        turn_agent=agent.name,
+        approval_reason=decision.rule if decision.verdict == "approve" else reason,
+    )
+    if attach and origin.approval_reason:
+        raise UsageError(
+            "a steward would approve this task without seeing its attachments",
+            "put their content into the text",
+        )
+    config = load_agent_config(agent.home)
+    refuse_credentials(host, config.directory, attach)
+    files = read_input_files(agent, config.directory, attach)
+
+    def await_end(task: Task) -> None:
+        if options := list_missing_grants(host, config, task):
+            raise HumanNeededError(
+                "the repository needs network access that you do not have",
+                f"your owner can allow it with `peer agent add {agent.name} {options}`",
+            )
+        title = one_line(task.text, _SUMMARY_CHARS)
+        with agent.home.transaction():
+            record_action(agent, turn, "task", arguments, result=task.id, text=title)
+            await_outcome(agent, "task", task.id)
+
+    prepared = prepare_tasks(host, request, "internal", origin=origin, input_files=files)
+    return submit_tasks(host, prepared, in_transaction=await_end).tasks[0]
+
+
+def _list_refusals(agent: LocalPeer) -> list[Cause]:
+    since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
+    causes = [
+        cause
+        for prefix in (_REFUSED, _REPEATED)
+        for cause in agent.home[TurnStore].list_history("task", prefix)
+        if cause.added_at > since_ms
+    ]
+    return sorted(causes, key=lambda cause: cause.added_at)
+
+
+def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaError) -> None:
+    """Store a refusal, and hold it if too many turns have tried to repeat a task."""
+    is_repetition = isinstance(error, RepeatedTaskError)
+    subject = f"{_REPEATED if is_repetition else _REFUSED}{turn.id}"
+    count = 1
+    for earlier in _list_refusals(agent):
+        if earlier.subject.startswith(_REPEATED) and earlier.subject != subject:
+            # Only a held refusal is ever given to a turn, after the owner has resumed the agent.
+            count = count + 1 if earlier.turn_id is None else 1
+    title = one_line(mask_secrets(text, agent), _SUMMARY_CHARS)
+    # A turn is shown the first line as its cause, and the others among its tasks.
+    description = f"{_REFUSAL_HEADING}\n{title}\n{one_line(str(error), 2 * _SUMMARY_CHARS)}"
+    cause = Cause("task", subject, "handled", agent.clock.wall_ms(), description)
+    if is_repetition and count >= MAX_REPETITIONS:
+        cause = cause._replace(state="held")
+    with agent.home.transaction():
+        agent.home[TurnStore].save_cause(cause)
+
+
+def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+    """Return the briefing's `tasks`, each with `id`, `state`, `text` and `result`.
+
+    The tasks that have caused the turn come first, then the open ones, then the others and the
+    refusals, newest first. A refusal has the state `refused`, no id, and the reason as its result.
+    """
+    given_ids = {cause.subject for cause in given}
+    entries = []
+    with open_host(agent) as host:
+        store = host.home[TaskStore]
+        tasks = {task.id: task for task in _list_recent_tasks(agent, host) if not task.depth}
+        tasks |= {task_id: store.get(task_id) for task_id in given_ids if store.exists(task_id)}
+        for task in tasks.values():
+            max_chars = MAX_RESULT_CHARS if task.id in given_ids else _SUMMARY_CHARS
+            row = {
+                "id": task.id,
+                "state": task.state,
+                "text": one_line(task.text, _SUMMARY_CHARS),
+                "result": truncate(_describe_result(agent, host, task), max_chars),
+            }
+            entries.append(((task.id in given_ids, not task.is_finished, task.since_ms), row))
+    for cause in _list_refusals(agent):
+        _, title, reason = cause.text.split("\n")
+        row = {"id": "", "state": "refused", "text": title, "result": reason}
+        entries.append(((cause.subject in given_ids, False, cause.added_at), row))
+    return [row for _, row in sorted(entries, key=lambda entry: entry[0], reverse=True)]
+
+
+def _describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
+    """Return a task's result, or the reason for its state, unless a stranger had a part in it."""
+    if task.awaiting_approval:
+        return "It needs a steward's approval."
+    if not allows(agent, Action.SHOW_TASK, "", *_list_contributors(host, task)):
+        return "Not shown, because a peer that you do not trust has worked on it."
+    if task.state != "done":
+        return task.question or task.reason
+    is_unmerged = task.code.landed and not task.is_merged
+    remark = "(Its commits wait until your owner merges them.)\n" if is_unmerged else ""
+    return remark + (task.result or "")
+
+
+def _list_contributors(host: LocalPeer, task: Task) -> set[str]:
+    """Return the addresses of the other peers that were involved in a task or its subtasks."""
+    subtasks = host.home[TaskStore].list_subtasks(task)
+    return list_involved_peers(host, task).union(
+        *(_list_contributors(host, subtask) for subtask in subtasks)
+    )

@@ -1,0 +1,11 @@
+"""Find the task that an action item is about."""
+
+from __future__ import annotations
+
+from peer.coding.tasks import TASK_KINDS
+from peer.interfaces.views.models import ActionItem
+
+
+def get_task_id(item: ActionItem) -> str:
+    """Return the short ID of the sender's task that an item is about, or ""."""
+    return item.subject if item.kind in TASK_KINDS else ""

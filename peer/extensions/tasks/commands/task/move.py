@@ -1,7 +1,0 @@
-"""`peer task move`, which waits at a terminal until the tasks can start."""
-
-from peer.extensions.tasks.cli.start import build_queueing_command
-from peer.extensions.tasks.commands.task import group
-from peer.extensions.tasks.operations.task import move_tasks
-
-group.add_command(build_queueing_command(move_tasks))

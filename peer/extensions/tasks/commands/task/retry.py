@@ -1,7 +1,0 @@
-"""`peer task retry`, which waits at a terminal until the tasks can start."""
-
-from peer.extensions.tasks.cli.start import build_queueing_command
-from peer.extensions.tasks.commands.task import group
-from peer.extensions.tasks.operations.task import retry_task
-
-group.add_command(build_queueing_command(retry_task))
