@@ -32,10 +32,10 @@ PRODUCT := protocol/soma_protocol registry/soma_registry peer
 INPUTS  := $(CREATED) pyproject.toml constraints.txt
 
 LATEST      := build/latest
-EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory/test_vectors.py tests/contract \
+EXTRA_TESTS := tests/extensions/search/test_embedding.py tests/extensions/search/test_vectors.py tests/contract \
                tests/coding/code/contract \
-               tests/extensions/memory/test_semantic_search.py \
-               tests/extensions/memory/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
+               tests/extensions/search/test_semantic_search.py \
+               tests/extensions/search/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
                tests/coding/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
                tests/interfaces/mcp \
                tests/extensions/chat/test_notifications.py

@@ -20,7 +20,7 @@ from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
 from peer.bus.mail.send import send_items
 from peer.coding.sessions.runtime.registry import register_session
-from peer.extensions.memory import embedding
+from peer.extensions.search import embedding
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.platform.processes import describe_process

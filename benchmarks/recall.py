@@ -18,11 +18,11 @@ from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from peer.bus.mail.send import send_items
-from peer.extensions.memory import embedding
-from peer.extensions.memory.embedding import load_embedder
-from peer.extensions.memory.embedding.search import ModelSearch
-from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
+from peer.extensions.search import embedding
+from peer.extensions.search.embedding import load_embedder
+from peer.extensions.search.embedding.search import ModelSearch
+from peer.extensions.search.embedding.semantic import SemanticIndex
+from peer.extensions.search.vectors import NodeVector, VectorStore
 from peer.home.storage import Home, create_home, open_home
 from peer.knowledge.insights.recall import (
     KnowledgeSearch,

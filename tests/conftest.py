@@ -34,7 +34,7 @@ pytest_plugins = [
 
 PACKAGES = ("peer", "protocol", "registry")
 EXTENSIONS = {manifest.name for manifest in list_manifests()}
-_EMBEDDING_MODULE = "peer.extensions.memory.embedding"
+_EMBEDDING_MODULE = "peer.extensions.search.embedding"
 # `make test-extensions` runs these, because they need extensions or expect more if there are any.
 WHOLE_PRODUCT_SUITES = (
     "architecture/",

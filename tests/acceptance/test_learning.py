@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from peer.extensions.memory.learning import REQUEST_PREFIX
+from peer.coding.lessons.learning import REQUEST_PREFIX
 from tests.acceptance.machines import Site, User, invite, set_up
 from tests.extensions.engines.programs.model import (
     ModelRequest,

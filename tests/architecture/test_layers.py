@@ -311,8 +311,8 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/engines/api/__main__.py": {"open_tool_process"},  # It is local to one job.
     "peer/interfaces/operation.py": {"_operations"},
     "peer/coding/tasks/lifecycle/leases.py": {"_decode_capacity"},
-    "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
-    "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
+    "peer/extensions/search/embedding/__init__.py": {"load_embedder", "load_model"},
+    "peer/extensions/search/embedding/model.py": {"_build_gelu_table"},
     "peer/home/storage/database.py": {
         "_extract_tables",
         "_get_empty_template",

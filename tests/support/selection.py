@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.memory.selection import selector
-from peer.extensions.memory.selection.situation import Selection, Situation
+from peer.coding.lessons.selection import selector
+from peer.coding.lessons.selection.situation import Selection, Situation
 from peer.knowledge.insights.relevance import Scope
 from tests.support.insights import SHOP
 from tests.support.network import Network

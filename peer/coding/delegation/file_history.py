@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from peer.coding.lessons.staleness import FileHistory
 from peer.coding.tasks.repository.repositories import identify_task_repository, open_mirror
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
-from peer.extensions.memory.staleness import FileHistory
 from peer.home.local_peer import LocalPeer
 
 

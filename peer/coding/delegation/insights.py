@@ -12,6 +12,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from peer.coding.delegation.file_history import open_task_history
+from peer.coding.lessons.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
+from peer.coding.lessons.selection.selector import record_shown, select_insights
+from peer.coding.lessons.selection.situation import Situation, identify_task_conversation
+from peer.coding.lessons.storage.shown_insights import ShownInsightStore
+from peer.coding.lessons.triggers.tool_calls import list_named_paths, read_outcome
 from peer.coding.tasks.learning.feedback import record_shown_insights
 from peer.coding.tasks.lifecycle.context_files import (
     TEAM_CONVENTIONS,
@@ -22,14 +27,9 @@ from peer.coding.tasks.repository.repositories import identify_task_repository
 from peer.coding.tasks.storage.sync import TaskSyncStore
 from peer.coding.tasks.worker.attempt import Attempt
 from peer.extensions.engines.json_fields import Json, read_object, read_text
-from peer.extensions.memory.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
-from peer.extensions.memory.selection.selector import record_shown, select_insights
-from peer.extensions.memory.selection.situation import Situation, identify_task_conversation
-from peer.extensions.memory.settings import MEMORY
-from peer.extensions.memory.storage.shown_insights import ShownInsightStore
-from peer.extensions.memory.triggers.tool_calls import list_named_paths, read_outcome
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.insights.relevance import build_scope
+from peer.knowledge.settings import MEMORY
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from peer.coding.handoff.queries import OPEN_HANDOFFS
+from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.sessions.runtime.hooks import SessionHooks
-from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from peer.coding.lessons.selection.selector import select_insights
+from peer.coding.lessons.selection.situation import Situation
 from peer.coding.tasks.lifecycle.context_files import TEAM_CONVENTIONS, TEAM_INSIGHTS
 from peer.coding.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.coding.tasks.repository.repositories import identify_task_repository
 from peer.coding.tasks.storage.rows import Task
-from peer.extensions.memory.selection.selector import select_insights
-from peer.extensions.memory.selection.situation import Situation
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.relevance import build_scope
 from soma_protocol.records import replace

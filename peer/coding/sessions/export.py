@@ -15,6 +15,7 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
+from peer.coding.lessons.markdown.files import locate_program_directory
 from peer.coding.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.coding.sessions.state_keys import PROGRAM_DIRECTORY
 from peer.extensions.engines.catalog import get_program, list_programs
@@ -31,7 +32,6 @@ from peer.extensions.engines.export.reader import (
 from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
 from peer.extensions.engines.interface.transcript import shorten_text
 from peer.extensions.engines.omissions import Omission
-from peer.extensions.memory.markdown.files import locate_program_directory
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import MASK
 from peer.home.text import format_count

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.coding.lessons.learning import REQUEST_PREFIX
+from peer.coding.lessons.learning.failures import fingerprint_command, is_retry
+from peer.coding.lessons.learning.lessons import MAX_CUES_ASKED
 from peer.coding.sessions.hooks import fast_hook
 from peer.coding.sessions.hooks.hooks import handle_hook
-from peer.extensions.memory.learning import REQUEST_PREFIX
-from peer.extensions.memory.learning.failures import fingerprint_command, is_retry
-from peer.extensions.memory.learning.lessons import MAX_CUES_ASKED
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.config.settings_editor import save_setting
 from peer.home.local_peer import LocalPeer

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.extensions.memory.settings import MEMORY
 from peer.home.config.settings import load_settings
 from peer.home.storage.paths import list_identities
+from peer.knowledge.settings import MEMORY
 from tests.support.peer_cli import PeerCli
 
 SETUP = ("setup", "--yes", "--no-passphrase", "--json")

@@ -10,9 +10,9 @@ from unittest import mock
 import pytest
 
 from peer import Peer
+from peer.coding.lessons.selection.selector import select_insights
+from peer.coding.lessons.triggers.tool_calls import read_outcome
 from peer.coding.sessions.hooks import fast_hook, tool_insights
-from peer.extensions.memory.selection.selector import select_insights
-from peer.extensions.memory.triggers.tool_calls import read_outcome
 from tests.support.peer_cli import make_network
 
 ERROR = "OperationalError: database is locked"

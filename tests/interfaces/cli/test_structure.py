@@ -180,7 +180,7 @@ ONLY_FOR_WORK = (
     "peer.extensions.collective.voting",
     "peer.extensions.engines.sandbox",
     "peer.extensions.engines.selection",
-    "peer.extensions.memory.embedding",
+    "peer.extensions.search.embedding",
     "peer.coding.sessions.connect",
     "peer.coding.tasks.syncing",
     "peer.coding.tasks.dispatch",

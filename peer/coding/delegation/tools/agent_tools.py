@@ -20,9 +20,8 @@ from peer.coding.tasks.policy.provenance import list_readers
 from peer.coding.tasks.repository.repositories import identify_task_repository
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.memory.embedding.postgres import open_shared_index
-from peer.extensions.memory.embedding.search import ModelSearch
-from peer.extensions.memory.settings import MEMORY
+from peer.extensions.search.embedding.postgres import open_shared_index
+from peer.extensions.search.embedding.search import ModelSearch
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.untrusted import UNTRUSTED_NOTICE
@@ -34,6 +33,7 @@ from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ig
 from peer.knowledge.insights.scope import describe_scope
 from peer.knowledge.insights.trust import filter_for_agent
 from peer.knowledge.insights.visibility import filter_visible
+from peer.knowledge.settings import MEMORY
 
 MAX_HITS = 20
 

@@ -23,7 +23,7 @@ TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from peer.extensions.memory.triggers.tool_calls import ToolOutcome
+    from peer.coding.lessons.triggers.tool_calls import ToolOutcome
 
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
@@ -96,7 +96,7 @@ def _can_skip_call(database: sqlite3.Connection, home: str, folder: str, event: 
         return True
     error = ""
     if event in AFTER_TOOL_EVENTS:
-        from peer.extensions.memory.triggers.tool_calls import read_outcome
+        from peer.coding.lessons.triggers.tool_calls import read_outcome
 
         outcome = read_outcome(event, fields, arguments, fields.get("tool_response"))
         error = outcome.error
@@ -114,7 +114,7 @@ def _record_outcome(
     """Record a failed command for a later lesson, and return False if a command is a repair."""
     if not outcome.command or not (now := database.execute(_LEARNING_QUERY).fetchone()):
         return True
-    from peer.extensions.memory.learning.failures import (
+    from peer.coding.lessons.learning.failures import (
         identify_conversation,
         is_retry,
         record_failure,

@@ -21,6 +21,9 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from peer.coding.lessons.learning import REQUEST_PREFIX
+from peer.coding.lessons.storage.shown_insights import ShownInsightStore
+from peer.coding.lessons.triggers.tool_calls import read_outcome
 from peer.coding.sessions.hooks.current_session import (
     find_session_by_handle,
     find_session_by_process,
@@ -43,10 +46,6 @@ from peer.coding.sessions.storage.wakes import WakeStore
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.engines.interface.mentions import escape_quotations, measure_escaped_bytes
 from peer.extensions.engines.interface.waker import HookPayload, Waker, select_hook_waker
-from peer.extensions.memory.learning import REQUEST_PREFIX
-from peer.extensions.memory.settings import MEMORY
-from peer.extensions.memory.storage.shown_insights import ShownInsightStore
-from peer.extensions.memory.triggers.tool_calls import read_outcome
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -54,6 +53,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root
 from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.knowledge.settings import MEMORY
 from peer.platform.processes import find_host_pid
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record, replace
@@ -314,8 +314,8 @@ def _take_insights(
     peer = call.peer.local
     if peer.settings[MEMORY].inject == "no":
         return ""
+    from peer.coding.lessons.selection.selector import record_shown, select_insights
     from peer.coding.sessions.hooks import session_insights
-    from peer.extensions.memory.selection.selector import record_shown, select_insights
 
     text = ""
     with _best_effort(call.peer, "look up or record insights"):

@@ -1,13 +1,13 @@
-"""Describe a hook call as a situation for `peer.extensions.memory.selection`."""
+"""Describe a hook call as a situation for `peer.coding.lessons.selection`."""
 
 from __future__ import annotations
 
 import os
 
+from peer.coding.lessons.selection.situation import Situation
+from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.sessions.storage.agent_sessions import AgentSession
 from peer.extensions.engines.interface.waker import HookPayload, Waker
-from peer.extensions.memory.selection.situation import Situation
-from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository, find_root_commit
 from peer.knowledge.insights.relevance import build_scope

@@ -1,15 +1,15 @@
-"""Pass a session's commands and turns on to `peer.extensions.memory.learning`."""
+"""Pass a session's commands and turns on to `peer.coding.lessons.learning`."""
 
 from __future__ import annotations
 
 from functools import partial
 
+from peer.coding.lessons.learning import failures, lessons
+from peer.coding.lessons.storage.lesson_cues import LessonCueStore
+from peer.coding.lessons.triggers.tool_calls import ToolOutcome
 from peer.coding.sessions.hooks.session_insights import build_hook_situation
 from peer.coding.sessions.storage.agent_sessions import AgentSession
 from peer.extensions.engines.interface.waker import HookPayload, Waker
-from peer.extensions.memory.learning import failures, lessons
-from peer.extensions.memory.storage.lesson_cues import LessonCueStore
-from peer.extensions.memory.triggers.tool_calls import ToolOutcome
 from peer.home.local_peer import LocalPeer
 
 
@@ -51,7 +51,7 @@ class SessionLessons:
         """Return the request for any lessons that are due, and record it as made."""
         if not self._may_ask or not (due := lessons.list_due_cues(self._peer, self._conversation)):
             return ""
-        from peer.extensions.memory.learning.repairs import derive_new_trigger
+        from peer.coding.lessons.learning.repairs import derive_new_trigger
 
         situation = self._build_situation()
         masked = [

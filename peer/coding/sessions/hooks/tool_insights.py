@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from peer.coding.lessons.selection.selector import record_shown, select_insights
+from peer.coding.lessons.selection.situation import Situation
+from peer.coding.lessons.storage.shown_insights import ShownInsightStore
+from peer.coding.lessons.triggers.lookup import index_triggers
 from peer.coding.sessions.hooks.session_insights import build_hook_situation
 from peer.coding.sessions.hooks.tool_triggers import (
     build_match_cache_key,
@@ -11,10 +15,6 @@ from peer.coding.sessions.hooks.tool_triggers import (
 from peer.coding.sessions.storage.agent_sessions import AgentSession
 from peer.extensions.engines.interface.mentions import measure_escaped_bytes
 from peer.extensions.engines.interface.waker import HookPayload, Waker
-from peer.extensions.memory.selection.selector import record_shown, select_insights
-from peer.extensions.memory.selection.situation import Situation
-from peer.extensions.memory.storage.shown_insights import ShownInsightStore
-from peer.extensions.memory.triggers.lookup import index_triggers
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 

@@ -7,8 +7,8 @@ them for a few minutes, until the insight gains support, or until the context is
 
 from __future__ import annotations
 
+from peer.coding.lessons.triggers.tool_calls import group_named_paths
 from peer.extensions.engines.edit_tools import EDIT_EVENTS, locate_file
-from peer.extensions.memory.triggers.tool_calls import group_named_paths
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ def list_new_matches(
         paths: The paths in it that the call names.
         error: The call's error output.
     """
-    from peer.extensions.memory.triggers.probe import MAX_CANDIDATES, TriggerProbe
+    from peer.coding.lessons.triggers.probe import MAX_CANDIDATES, TriggerProbe
 
     probe = TriggerProbe(paths, error)
     reader = ascii((root, payload.get("agent_id"), payload.get("conversation_id")))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.memory.operations.knowledge import import_files
+from peer.coding.lessons.operations.knowledge import import_files
 from peer.platform.programs import require_program
 from tests.extensions.engines.programs.model import ModelRequest
 from tests.extensions.engines.programs.programs.account import AgentAccount
