@@ -25,7 +25,7 @@ CREATED := $(VENV)/.made
 RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
-SRT      = $$($(BIN)/python -c 'from peer.extensions.engines.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
+SRT      = $$($(BIN)/python -c 'from peer.engines.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
 PYTEST  := $(BIN)/python -m pytest --dist worksteal
 FAST    := -m 'not integration and not slow'
 PRODUCT := protocol/soma_protocol registry/soma_registry peer
@@ -220,7 +220,7 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest @google/gemini-cli@latest \
 	  opencode-ai@latest $(SRT)
-	AGENTS=$(CURDIR)/build/agents/node_modules/.bin $(BIN)/python -m tests.extensions.engines.programs
+	AGENTS=$(CURDIR)/build/agents/node_modules/.bin $(BIN)/python -m tests.engines.programs
 	AGENTS=$(CURDIR)/build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=$(CURDIR)/build/a2a $(BIN)/python -m pytest tests/extensions/a2a/test_a2a_proxy.py
@@ -232,7 +232,7 @@ frameworks: $(DEV)  ## Test OpenClaw and Hermes as members (needs micromamba)
 	  --prefix $(FRAMEWORKS)/openclaw openclaw@2026.9.6
 	test -x $(FRAMEWORKS)/hermes/bin/pip || $(PYTHON) -m venv $(FRAMEWORKS)/hermes
 	$(FRAMEWORKS)/hermes/bin/pip --disable-pip-version-check install --quiet hermes-agent==0.19.0
-	FRAMEWORKS=$(FRAMEWORKS) $(BIN)/python -m pytest tests/extensions/engines/frameworks
+	FRAMEWORKS=$(FRAMEWORKS) $(BIN)/python -m pytest tests/engines/frameworks
 
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
 	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build

@@ -21,8 +21,8 @@ from pathlib import Path
 from benchmarks.handover import MACHINES, Team, wait_until
 from benchmarks.measure import print_verdict
 from peer.coding.tasks.task_paths import CONVERSATION
-from peer.extensions.engines.file_names import TRANSCRIPT
-from peer.extensions.engines.json_fields import Json
+from peer.engines.file_names import TRANSCRIPT
+from peer.engines.json_fields import Json
 from peer.home.version import PEER_COMMAND
 
 ROUNDS = 1

@@ -16,9 +16,9 @@ from statistics import median
 import psutil
 
 from benchmarks.measure import format_seconds, print_verdict
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     OpenAgent,
     open_agent,
     set_up_team,

@@ -20,7 +20,7 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-from peer.home import environment as user_environment
+from peer.engines import environment as user_environment
 from peer.home.caller import AGENT_MARKERS
 from peer.home.extension_points import list_manifests
 from soma_protocol.cache import enable_cache

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import psutil
 
-from tests.extensions.engines.programs.programs.account import CODEX
+from tests.engines.programs.programs.account import CODEX
 from tests.support.polling import wait_until
 from tests.support.processes import end_processes, freeze_processes, is_running
 from tests.support.servers.ports import reserve_port

@@ -17,14 +17,14 @@ from typing import Any
 import pytest
 
 from tests.acceptance.machines import ANSWERS, ROOT, TIMEOUT_S, Site, User, invite, set_up
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     FakeModel,
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.support import (
     poll_running_command,
     shell_call,
     task_tool_call,

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.acceptance.machines import ANSWERS, Site, User, invite, run_as_root, set_up
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.support import (
     download_source,
     poll_running_command,
     shell_call,

@@ -16,21 +16,21 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.acceptance.machines import ANSWERS, TIMEOUT_S, Site, User, invite, run_as_root, set_up
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     FakeModel,
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
-from tests.extensions.engines.programs.programs.codex import wait_for_codex
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.programs.claude import PROMPT_SIGN
+from tests.engines.programs.programs.codex import wait_for_codex
+from tests.engines.programs.support import (
     download_source,
     poll_running_command,
     shell_call,
 )
-from tests.extensions.engines.programs.team import Responder
+from tests.engines.programs.team import Responder
 from tests.support.browser import Browser
 from tests.support.polling import pause, wait_until
 from tests.support.terminal import Terminal

@@ -18,20 +18,20 @@ from typing import Any
 import pytest
 
 from tests.acceptance.machines import ANSWERS, TIMEOUT_S, Site, User, invite, run_as_root, set_up
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
-from tests.extensions.engines.programs.programs.codex import wait_for_codex
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.programs.claude import PROMPT_SIGN
+from tests.engines.programs.programs.codex import wait_for_codex
+from tests.engines.programs.support import (
     download_source,
     poll_running_command,
     shell_call,
 )
-from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
+from tests.engines.programs.usage_limits import build_usage_headers, reject_request
 from tests.support.polling import pause, wait_until
 from tests.support.terminal import Terminal
 

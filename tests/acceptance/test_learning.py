@@ -15,15 +15,15 @@ import pytest
 
 from peer.coding.lessons.learning import REQUEST_PREFIX
 from tests.acceptance.machines import Site, User, invite, set_up
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.claude import PROMPT_SIGN
-from tests.extensions.engines.programs.programs.codex import wait_for_codex
-from tests.extensions.engines.programs.support import poll_running_command, shell_call
+from tests.engines.programs.programs.claude import PROMPT_SIGN
+from tests.engines.programs.programs.codex import wait_for_codex
+from tests.engines.programs.support import poll_running_command, shell_call
 from tests.support import homes
 from tests.support.polling import pause, wait_until
 from tests.support.terminal import Terminal

@@ -21,13 +21,13 @@ import pytest
 
 from peer.platform.programs import require_program
 from tests.acceptance.machines import TIMEOUT_S, Site, User, run_as_root
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.support import shell_call
+from tests.engines.programs.support import shell_call
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
 

@@ -18,13 +18,13 @@ from typing import Any
 import pytest
 
 from tests.acceptance.machines import Site, User, invite, set_up
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.support import (
     download_source,
     poll_running_command,
     shell_call,

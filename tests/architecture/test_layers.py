@@ -126,7 +126,7 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 PLANTED = [
     ("peer.interfaces.cli.errors", "peer.extensions.chat.settings", "Layers of the core"),
     ("peer.coding.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
-    ("peer.extensions.a2a.tokens", "peer.extensions.engines.settings", "Chat and A2A"),
+    ("peer.extensions.a2a.tokens", "peer.engines.settings", "Chat and A2A"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
     ("peer.home.clock", "peer.service.tick.phases", "Layers of the core"),
@@ -139,13 +139,13 @@ PLANTED = [
         "Layers of tasks",
     ),
     (
-        "peer.extensions.engines.interface.engine",
-        "peer.extensions.engines.acp.job",
+        "peer.engines.interface.engine",
+        "peer.engines.acp.job",
         "Layers of engines",
     ),
     (
-        "peer.extensions.engines.programs.codex.rollout",
-        "peer.extensions.engines.selection.ranking",
+        "peer.engines.programs.codex.rollout",
+        "peer.engines.selection.ranking",
         "Agent programs",
     ),
     ("soma_registry.folder", "soma_registry.layout", "Storage backends"),
@@ -308,7 +308,7 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
     "peer/home/caller.py": {"_turn_paths"},  # Each thread has its own entry, while it runs a tool.
-    "peer/extensions/engines/api/__main__.py": {"open_tool_process"},  # It is local to one job.
+    "peer/engines/api/__main__.py": {"open_tool_process"},  # It is local to one job.
     "peer/interfaces/operation.py": {"_operations"},
     "peer/coding/tasks/lifecycle/leases.py": {"_decode_capacity"},
     "peer/extensions/search/embedding/__init__.py": {"load_embedder", "load_model"},

@@ -15,7 +15,7 @@ ALLOWED_PATHS = (
     "peer/platform/",
     "registry/soma_registry/platform.py",
     "peer/service/scheduling/",
-    "peer/extensions/engines/sandbox/",
+    "peer/engines/sandbox/",
 )
 # Names that identify the system, and modules that only some systems have.
 SYSTEM_NAME = re.compile(

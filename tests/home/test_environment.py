@@ -10,7 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.home import environment, marks
+from peer.engines import environment
+from peer.home import marks
 from peer.home.config.settings import strip_privileged_variables
 from peer.service.scheduling import service
 from tests.support.peer_cli import PeerCli

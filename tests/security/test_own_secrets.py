@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.engines.environment import RECORD_FILE
 from peer.home import keys
 from peer.home.agent_access import SECRET_FILES, is_closed_in_any_home
-from peer.home.environment import RECORD_FILE
 from peer.interfaces.installation.network import JOURNAL_FILE
 from peer.service.scheduling.service import LOG_FILE, STATUS_FILE
 from soma_protocol.errors import SecretError

@@ -539,7 +539,7 @@ def _update_process_table(command: Sequence[str]) -> None:
 
 def _fork_children(server_path: str) -> None:
     """Make the commands of this server start their workers, turns and daemons through it."""
-    from peer.home import environment
+    from peer.engines import environment
     from peer.service.daemon import supervisor
 
     get_environment()  # Record it before a request replaces it.

@@ -13,8 +13,8 @@ from peer.agents.routines.folders import list_folder
 from peer.agents.routines.runs import list_open_runs
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle
+from peer.engines.environment import start_user_process
 from peer.home import lock
-from peer.home.environment import start_user_process
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import get_home_root
 from peer.home.version import python_command

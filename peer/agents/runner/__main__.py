@@ -22,10 +22,10 @@ from peer.agents.runner.ticker import Ticker, delegate_tick, load_ticker
 from peer.agents.snapshots.tracking import begin_tracking, compact_store, finish_tracking
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import TurnResult, TurnStore
+from peer.engines.environment import use_user_environment
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, Caller
 from peer.home.clock import sleep_ms
-from peer.home.environment import use_user_environment
 from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import start_watchdog

@@ -16,9 +16,9 @@ from peer.agents.routines.files import collect_files, record_copy_failure
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.ticker import load_ticker
 from peer.agents.turns.store import TurnStore
+from peer.engines.environment import use_user_environment
 from peer.home import lock
 from peer.home.clock import sleep_ms
-from peer.home.environment import use_user_environment
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity

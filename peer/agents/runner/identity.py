@@ -10,6 +10,7 @@ from contextlib import closing
 
 from peer.agents.runner.launcher import DATA_FILE, get_turn_folder
 from peer.agents.turns.store import TurnStore
+from peer.engines.environment import apply_user_environment
 from peer.home.caller import (
     AGENT_VARIABLE,
     PROGRAM_VARIABLE,
@@ -18,7 +19,6 @@ from peer.home.caller import (
     TURN_VARIABLE,
     refuse_restricted_action,
 )
-from peer.home.environment import apply_user_environment
 from peer.home.storage import open_home_in
 from peer.home.storage.paths import Identity, check_owner, get_home_root, read_identity
 from soma_protocol.errors import UsageError

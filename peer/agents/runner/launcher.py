@@ -29,11 +29,11 @@ from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
 from peer.agents.turns.store import LINKED, TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
+from peer.engines.environment import start_user_process
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder, is_handover_due, list_agent_folders
 from peer.home.caller import TURN_VARIABLE, get_turn_path
 from peer.home.clock import sleep_ms
-from peer.home.environment import start_user_process
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely

@@ -15,8 +15,8 @@ from peer.agents.connections.calls import open_transport, send_approved_calls
 from peer.agents.connections.states import SENDER_LOCK
 from peer.agents.peers import open_host
 from peer.agents.runner.ticker import load_ticker
+from peer.engines.environment import use_user_environment
 from peer.home import lock
-from peer.home.environment import use_user_environment
 from peer.home.local_peer import open_peer
 from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity

@@ -9,7 +9,7 @@ from peer.coding.tasks.worker.hooks import AttemptHooks, PromptPlace
 
 if TYPE_CHECKING:
     from peer.coding.tasks.worker.attempt import Attempt
-    from peer.extensions.engines.json_fields import Json
+    from peer.engines.json_fields import Json
 
 
 class DelegationAttemptHooks(AttemptHooks):

@@ -26,7 +26,7 @@ from peer.coding.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.coding.tasks.repository.repositories import identify_task_repository
 from peer.coding.tasks.storage.sync import TaskSyncStore
 from peer.coding.tasks.worker.attempt import Attempt
-from peer.extensions.engines.json_fields import Json, read_object, read_text
+from peer.engines.json_fields import Json, read_object, read_text
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.settings import MEMORY

@@ -33,16 +33,16 @@ from peer.coding.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.coding.tasks.task_paths import CONVERSATION
 from peer.coding.tasks.transfer.submissions import send_submissions
 from peer.coding.tasks.wire.tasks import AGENT
-from peer.extensions.engines.export.masking import create_mask
-from peer.extensions.engines.export.reader import describe_error
-from peer.extensions.engines.interface.conversation import (
+from peer.engines.environment import record_user_environment
+from peer.engines.export.masking import create_mask
+from peer.engines.export.reader import describe_error
+from peer.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     format_conversation,
 )
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.caller import get_agent_name
-from peer.home.environment import record_user_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
 from peer.trust.policy import list_own_machines

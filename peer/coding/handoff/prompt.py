@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.extensions.engines.interface.conversation import ConversationEntry, parse_conversation
+from peer.engines.interface.conversation import ConversationEntry, parse_conversation
 from peer.home.untrusted import quote_untrusted
 
 # Some engines get the whole prompt as one argument, which Linux limits to 128 KiB.

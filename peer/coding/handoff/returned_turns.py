@@ -13,21 +13,21 @@ from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_paths import CONVERSATION, FILES, get_task_dir
-from peer.extensions.engines.catalog import get_program
-from peer.extensions.engines.export.masking import MASKED_SECRETS, create_mask
-from peer.extensions.engines.export.reader import UNEXPORTED_RECORDS
-from peer.extensions.engines.interface.conversation import (
+from peer.engines.catalog import get_program
+from peer.engines.export.masking import MASKED_SECRETS, create_mask
+from peer.engines.export.reader import UNEXPORTED_RECORDS
+from peer.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     format_conversation,
     parse_conversation,
 )
-from peer.extensions.engines.interface.transcript import (
+from peer.engines.interface.transcript import (
     MAX_ENTRY_CHARS,
     read_transcript,
     summarize_call,
 )
-from peer.extensions.engines.omissions import Omission, format_omissions
+from peer.engines.omissions import Omission, format_omissions
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import MASK, mask_secrets

@@ -42,7 +42,7 @@ from peer.coding.tasks.submission.commands import stage_command, submit_command
 from peer.coding.tasks.task_paths import get_task_dir
 from peer.coding.tasks.transfer.artifacts import unpack_received
 from peer.coding.tasks.wire.tasks import SETTLED_STATES
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, write_private

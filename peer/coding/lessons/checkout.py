@@ -20,8 +20,8 @@ from itertools import islice
 from pathlib import PurePath
 
 from peer.coding.lessons.storage.imports import ImportStore
-from peer.extensions.engines.catalog import get_program, list_equipment_paths, list_fallback_rules
-from peer.extensions.engines.references import (
+from peer.engines.catalog import get_program, list_equipment_paths, list_fallback_rules
+from peer.engines.references import (
     MAX_REFERENCE_DEPTH,
     list_candidates,
     list_references,

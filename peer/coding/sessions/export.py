@@ -18,10 +18,10 @@ from typing import NamedTuple
 from peer.coding.lessons.markdown.files import locate_program_directory
 from peer.coding.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.coding.sessions.state_keys import PROGRAM_DIRECTORY
-from peer.extensions.engines.catalog import get_program, list_programs
-from peer.extensions.engines.catalog.descriptor import AgentProgram
-from peer.extensions.engines.export.masking import MASKED_SECRETS, create_mask
-from peer.extensions.engines.export.reader import (
+from peer.engines.catalog import get_program, list_programs
+from peer.engines.catalog.descriptor import AgentProgram
+from peer.engines.export.masking import MASKED_SECRETS, create_mask
+from peer.engines.export.reader import (
     FILE_MARKERS,
     GAP,
     MAX_PARTS,
@@ -29,9 +29,9 @@ from peer.extensions.engines.export.reader import (
     FilePart,
     SessionReader,
 )
-from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
-from peer.extensions.engines.interface.transcript import shorten_text
-from peer.extensions.engines.omissions import Omission
+from peer.engines.interface.conversation import Conversation, ConversationEntry
+from peer.engines.interface.transcript import shorten_text
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import MASK
 from peer.home.text import format_count

@@ -12,7 +12,7 @@ from peer.coding.sessions.connect.connect import connect_agent
 from peer.coding.sessions.connect.connections import list_installed_agents
 from peer.coding.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.coding.sessions.export import record_program_directories
-from peer.extensions.engines.connect.connector import HOME_EXPOSURE, Connector
+from peer.engines.connect.connector import HOME_EXPOSURE, Connector
 from peer.home.config.settings import resolve_settings
 from peer.home.config.settings_editor import save_setting
 from peer.home.local_peer import open_peer

@@ -9,7 +9,7 @@ from peer.bus.delivery.hooks import DeliveryHooks, Disclosure
 from peer.coding.tasks.heartbeat import cadence
 from peer.coding.tasks.storage.spending import SpendingStore
 from peer.coding.tasks.storage.statistics import has_any_task
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer

@@ -6,8 +6,8 @@ from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
 from peer.coding.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.coding.tasks.storage.worker_files import list_open_workspaces
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.state_keys import ENGINES_STAMP
+from peer.engines.settings import WORK
+from peer.engines.state_keys import ENGINES_STAMP
 from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -65,7 +65,7 @@ def _advertise_engines(peer: LocalPeer, *, may_act: bool) -> None:
     if peer.home.state.get(ENGINES_STAMP) == stamp:
         return
     from peer.coding.tasks.dispatch import assignee
-    from peer.extensions.engines.selection import ranking
+    from peer.engines.selection import ranking
 
     if ranking.list_offered_engines(peer) or peer.home.state.get(CAPACITY):
         assignee.record_capacity(peer, may_act=may_act)

@@ -35,7 +35,7 @@ from peer.coding.tasks.storage.transfers import TransferStore
 from peer.coding.tasks.storage.worker_files import name_merge_lock
 from peer.coding.tasks.task_paths import get_task_dir
 from peer.coding.tasks.workspace.in_use import unregister_workspace
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree

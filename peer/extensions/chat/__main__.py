@@ -20,13 +20,13 @@ from functools import partial
 from threading import Event, Lock, Thread
 
 from peer.bus.health.crash_log import log_crash
+from peer.engines.environment import load_connection
 from peer.extensions.chat.bots.accounts import list_accounts
 from peer.extensions.chat.reading import keep_reading
 from peer.extensions.chat.scan import READ_LOCK, RESIDENT_LOCK, has_targets, is_scan_due
 from peer.extensions.chat.sync import sync_notifications, sync_until_idle
 from peer.extensions.chat.targets import TIMEOUT_S
 from peer.home.clock import sleep_ms
-from peer.home.environment import load_connection
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.lock import hold_lock
 from peer.home.storage.paths import get_home_root, read_identity

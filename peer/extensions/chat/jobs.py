@@ -84,7 +84,7 @@ def _start_chat(peer: LocalPeer) -> None:
 
 
 def _start_module(peer: LocalPeer, module: str, *arguments: str) -> Popen[bytes] | None:
-    from peer.home.environment import start_user_process
+    from peer.engines.environment import start_user_process
     from peer.home.processes.departure import is_departing
     from peer.home.storage.paths import get_home_root
     from peer.home.version import python_command

@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.engines.environment import record_user_environment
 from peer.extensions.chat.bots.accounts import is_valid_token, list_accounts, load_bot_class
 from peer.extensions.chat.bots.base import (
     PAIRING_MESSAGE,
@@ -27,7 +28,6 @@ from peer.extensions.chat.wire import BotAccount, Service
 from peer.home.clock import sleep_ms
 from peer.home.config.settings import load_settings
 from peer.home.config.settings_editor import update_settings
-from peer.home.environment import record_user_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import write_private
 from soma_protocol import wire

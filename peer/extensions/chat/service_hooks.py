@@ -32,8 +32,8 @@ class ChatServiceHooks(ServiceHooks):
     ) -> Iterator[str]:
         if not name.startswith(("notify.", "telegram.", "discord.")):
             return
+        from peer.engines.environment import record_user_environment
         from peer.extensions.chat.notifier_exchange import forget_removed_targets, share_targets
-        from peer.home.environment import record_user_environment
 
         peer = open_peer()
         # Ticks will now start work from the chat, and a scheduler lacks the user's PATH.

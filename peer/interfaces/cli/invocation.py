@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from peer.bus.mail.hooks import MailHooks
+from peer.engines.environment import refresh_connection
 from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
-from peer.home.environment import refresh_connection
 from peer.home.extension_points import list_hooks
 from peer.home.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
 from peer.interfaces.formatting.output import print_note

@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
+from peer.engines.environment import build_rehearsal_environment
 from peer.home.clock import SystemClock, SystemEntropy
-from peer.home.environment import build_rehearsal_environment
 from peer.home.git_remote.access import describe_unattended_problem
 from peer.home.keys import read_protection
 from peer.home.storage.paths import is_git_url

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import click
 
-from peer.home.environment import record_user_environment
+from peer.engines.environment import record_user_environment
 from peer.home.local_peer import open_peer
 from peer.home.schedule import NEVER, parse_optional_schedule
 from peer.home.storage.paths import Identity

@@ -10,10 +10,10 @@ import os
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
+from peer.engines.environment import build_rehearsal_environment, record_user_environment
 from peer.home import marks
 from peer.home.agent_access import FORMER_HOME
 from peer.home.agent_facts import find_host_folder
-from peer.home.environment import build_rehearsal_environment, record_user_environment
 from peer.home.findings import finding_critical, finding_warn
 from peer.home.git_remote.access import describe_unattended_problem
 from peer.home.storage.location import diagnose_network_drive

@@ -15,9 +15,9 @@ from functools import partial
 from itertools import pairwise, product
 
 from peer.agents.runner.launcher import end_dead_turn
+from peer.engines.environment import RECORD_FILE
 from peer.home import keys, lock, marks
 from peer.home.agent_access import FORMER_HOME
-from peer.home.environment import RECORD_FILE
 from peer.home.extension_points import list_hooks
 from peer.home.keychain import KeychainError
 from peer.home.local_peer import open_peer

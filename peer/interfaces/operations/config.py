@@ -9,11 +9,11 @@ import os
 from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
+from peer.engines.environment import record_user_environment
 from peer.home import marks
 from peer.home.agent_facts import find_host_folder
 from peer.home.config import settings, settings_editor
 from peer.home.config.settings import ResolvedSetting
-from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.schedule import NEVER, describe_schedule, parse_optional_schedule
 from peer.home.storage.paths import get_home_root

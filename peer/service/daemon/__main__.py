@@ -18,8 +18,8 @@ from dataclasses import replace
 import orjson
 
 from peer.bus.health.self_checks import enable_builtin_checks
+from peer.engines.environment import apply_user_environment, load_connection
 from peer.home.clock import SystemClock
-from peer.home.environment import apply_user_environment, load_connection
 from peer.home.local_peer import open_peer
 from peer.home.shared_folder import WatchdogShare
 from peer.home.storage.paths import get_home_root, read_identity

@@ -16,10 +16,10 @@ from http.client import HTTPConnection, HTTPException
 
 from peer.bus.delivery.key_state import CLONE_FIX
 from peer.bus.delivery.read_heartbeats import OTHER_VERSION
+from peer.engines.environment import build_rehearsal_environment
 from peer.home import keys, lock
 from peer.home.clock import Clock
 from peer.home.config import settings
-from peer.home.environment import build_rehearsal_environment
 from peer.home.findings import (
     Finding,
     Findings,

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 
+from peer.engines.environment import build_rehearsal_environment, record_user_environment
 from peer.home import marks
-from peer.home.environment import build_rehearsal_environment, record_user_environment
 from peer.home.findings import Finding, Findings, finding_critical, finding_ok, finding_warn
 from peer.home.local_peer import open_peer
 from peer.home.processes.subprocesses import run_command

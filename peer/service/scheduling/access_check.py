@@ -13,7 +13,7 @@ import os
 import sys
 import tempfile
 
-from peer.home.environment import apply_user_environment
+from peer.engines.environment import apply_user_environment
 from peer.home.shared_folder import open_share
 from peer.home.storage.paths import get_home_root, read_identity, write_private
 from peer.home.version import python_command

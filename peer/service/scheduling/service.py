@@ -15,9 +15,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
+from peer.engines.environment import start_user_process
 from peer.home import lock
 from peer.home.clock import SystemClock, sleep_ms
-from peer.home.environment import start_user_process
 from peer.home.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED, has_mark, is_served, set_mark
 from peer.home.storage.paths import get_home_root
 from peer.home.version import PEER_COMMAND

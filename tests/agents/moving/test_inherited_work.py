@@ -191,9 +191,7 @@ def test_restored_machine_cleans_up_after_the_turn_in_which_it_died(
     shop.move()
     shop.laptop("tick")
     cleaned: list[str] = []
-    monkeypatch.setattr(
-        "peer.extensions.engines.turns.protection.restore_directory", cleaned.append
-    )
+    monkeypatch.setattr("peer.agents.runner.engine.protection.restore_directory", cleaned.append)
     if moves_back:
         shop.move(shop.server, living=shop.laptop)
     else:

@@ -13,7 +13,7 @@ from peer import Peer
 from peer.agents.briefing.commands import format_peer_command
 from peer.agents.runner import launcher
 from peer.agents.runner.launcher import start_turn
-from peer.home import environment
+from peer.engines import environment
 from peer.home.agent_programs import FRAMEWORK_MARKERS
 from soma_protocol.errors import HumanNeededError
 from tests.support.agent_commands import list_agent_commands

@@ -156,7 +156,7 @@ def test_agents_task_runs_no_command_without_a_sandbox(
     project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SETUP-6."""
-    monkeypatch.setattr("peer.extensions.engines.sandbox.probe.find_srt", lambda: None)
+    monkeypatch.setattr("peer.engines.sandbox.probe.find_srt", lambda: None)
     project.submit(by_agent=True, setup=f"touch {tmp_path}/ran")
     with pytest.raises(CheckBlockedError):
         project.check()

@@ -11,7 +11,7 @@ from peer.coding.code.workspace.cleanup import release_workspaces
 from peer.coding.tasks.dispatch import launcher
 from peer.coding.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.coding.tasks.task_paths import get_task_dir
-from peer.home import environment as user_environment
+from peer.engines import environment as user_environment
 from peer.home import lock
 from peer.service.tick.runner import run_monitored_tick
 from tests.support.repositories import FINISH

@@ -20,7 +20,7 @@ from peer.coding.tasks.storage.rows import ResultMetadata, Task
 from peer.coding.tasks.transfer.artifacts import pack_artifacts, unpack_received
 from peer.coding.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.coding.tasks.transfer.result_files import locate_working_directory
-from peer.extensions.engines.interface.transcript import read_transcript
+from peer.engines.interface.transcript import read_transcript
 from peer.platform import disks
 from soma_protocol.errors import SomaError
 from tests.support.homes import tasks as homes

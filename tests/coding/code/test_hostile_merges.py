@@ -142,7 +142,7 @@ def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_f
     [task] = scout.take_tasks(check="true")
     scout.report(task, scout.commit("touch a"))
     monkeypatch.delenv("PEER_WORK_SANDBOX")
-    monkeypatch.setattr("peer.extensions.engines.sandbox.probe.find_srt", lambda: None)
+    monkeypatch.setattr("peer.engines.sandbox.probe.find_srt", lambda: None)
     reload_settings(scout.shop.peer)
     scout.shop.commit_files({"b": ""})
     with pytest.raises(MergeError) as refusal:

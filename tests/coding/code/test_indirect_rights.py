@@ -16,7 +16,7 @@ from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.wire.task_messages import ForgeOrigin
 from peer.coding.tasks.worker.attempt import Attempt
 from peer.coding.tasks.worker.prompt import build_opening_prompt
-from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
+from peer.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.home.caller import Caller
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer

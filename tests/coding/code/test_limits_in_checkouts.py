@@ -38,7 +38,7 @@ def set_limit(monkeypatch: pytest.MonkeyPatch, home: Path, limit: str) -> None:
         monkeypatch.setattr(resources, "MINUTE_MS", 1_000)
     if limit.startswith("free_disk"):
         monkeypatch.setattr(disks, "read_disk_space", read_space)
-        monkeypatch.setattr("peer.extensions.engines.resource_limits._MAX_FLOOR_BYTES", 2 << 20)
+        monkeypatch.setattr("peer.engines.resource_limits._MAX_FLOOR_BYTES", 2 << 20)
 
 
 @pytest.mark.integration

@@ -22,8 +22,8 @@ from peer.coding.tasks.operations.task import cancel_task, get_task, list_tasks
 from peer.coding.tasks.policy.user_review import load_reviewed_commits
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.task_paths import LOG, get_task_dir
-from peer.extensions.engines.connect.config_files import build_skill
-from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
+from peer.engines.connect.config_files import build_skill
+from peer.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from peer.home import lock
 from peer.interfaces.views.briefing import MAX_ENTRIES, build_briefing
 from tests.support.agents.mcp_client import run_async

@@ -324,7 +324,7 @@ def test_check_of_a_merge_is_confined_for_the_tasks_of_every_coordinator(
     homes.move_to_merge_queue(shop.peer, foreign, queue, "scout@lab")
     monkeypatch.setattr(refresh, "sync_tasks", lambda *arguments: None)
     monkeypatch.delenv("PEER_WORK_SANDBOX")
-    monkeypatch.setattr("peer.extensions.engines.sandbox.probe.find_srt", lambda: None)
+    monkeypatch.setattr("peer.engines.sandbox.probe.find_srt", lambda: None)
     reload_settings(shop.peer)
     with pytest.raises(CheckBlockedError):
         merge.merge_tasks(shop.peer, ())

@@ -13,7 +13,7 @@ from peer.coding.sessions.hooks.hooks import describe_halt
 from peer.coding.tasks.operations.task import accept_results, move_tasks, reject_task
 from peer.coding.tasks.policy.blockers import find_work_blocker
 from peer.coding.tasks.submission.commands import submit_command
-from peer.extensions.engines.selection.ranking import record_connection
+from peer.engines.selection.ranking import record_connection
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from peer.membership.stewards.confirmations import collect_confirmations

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from peer.coding.tasks.lifecycle import transitions
-from peer.extensions.engines.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
-from peer.extensions.engines.selection.status import get_cooldown
+from peer.engines.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
+from peer.engines.selection.status import get_cooldown
 from peer.home.config.settings_editor import update_settings
 from tests.support.homes import tasks as homes
 from tests.support.tasks.faults import retry_engines

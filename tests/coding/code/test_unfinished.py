@@ -24,12 +24,12 @@ from peer.coding.tasks.worker import methods
 from peer.coding.tasks.worker.attempt import Attempt
 from peer.coding.tasks.worker.loop import recover_orphaned_tasks
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.extensions.engines.interface.command import CommandEngine
-from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.interface.transcript import TranscriptEntry
-from peer.extensions.engines.interface.turn_progress import TurnProgress
-from peer.extensions.engines.programs.claude.engine import ClaudeEngine
-from peer.extensions.engines.wire import MAX_QUESTION_CHARS
+from peer.engines.interface.command import CommandEngine
+from peer.engines.interface.engine import EngineEvent
+from peer.engines.interface.transcript import TranscriptEntry
+from peer.engines.interface.turn_progress import TurnProgress
+from peer.engines.programs.claude.engine import ClaudeEngine
+from peer.engines.wire import MAX_QUESTION_CHARS
 from peer.home.clock import SystemClock
 from soma_protocol.errors import UsageError
 from tests.support.agents.stub_engines import open_stub_worker, print_events

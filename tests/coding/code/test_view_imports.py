@@ -12,11 +12,11 @@ from tests.support.tasks.git_repositories import RepositoryPeer
 
 NEVER_FOR_VIEWS = {
     "pydantic_core",
-    "peer.extensions.engines.selection.ranking",
+    "peer.engines.selection.ranking",
     "tomlkit",
     "peer.coding.forge.clients.connection",
     "peer.bus.mail.send",
-    "peer.extensions.engines.sandbox.launch",
+    "peer.engines.sandbox.launch",
     "peer.membership.stewards.signing",
     "peer.coding.tasks.lifecycle.transitions",
     "peer.coding.tasks.lifecycle.updates",

@@ -17,7 +17,7 @@ import pytest
 from peer.coding.handoff import prepare
 from peer.coding.handoff.source import HandoffSource
 from peer.coding.tasks.storage.options import SourceSession, TaskOrigin
-from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
+from peer.engines.interface.conversation import Conversation, ConversationEntry
 from tests.crash.processes import Job, Strace, run_in_fork
 from tests.support.harness.in_process import run_command
 from tests.support.repositories import FINISH

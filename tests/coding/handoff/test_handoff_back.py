@@ -39,8 +39,8 @@ from peer.coding.tasks.task_paths import get_task_dir
 from peer.coding.tasks.views.tasks import summarize_task
 from peer.coding.tasks.worker.attempt import Attempt
 from peer.coding.tasks.worker.loop import recover_orphaned_tasks
-from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
-from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
+from peer.engines.interface.conversation import Conversation, ConversationEntry
+from peer.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.home.caller import Caller
 from peer.home.lock import try_acquire
 from peer.service.tick.phases import run_tick

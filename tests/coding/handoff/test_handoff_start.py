@@ -25,16 +25,16 @@ from peer.coding.tasks.replication.takeover import move_tasks
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.task_paths import get_task_dir
-from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
-from peer.extensions.engines.export.reader import describe_error
-from peer.extensions.engines.interface.conversation import (
+from peer.engines.connect.permissions import PRE_APPROVED_TOOLS
+from peer.engines.export.reader import describe_error
+from peer.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     parse_conversation,
 )
-from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
-from peer.extensions.engines.omissions import Omission
-from peer.extensions.engines.sandbox import probe
+from peer.engines.interface.transcript import TranscriptEntry, append_transcript
+from peer.engines.omissions import Omission
+from peer.engines.sandbox import probe
 from peer.home.caller import UNREGISTERED, Caller, CallingTask
 from peer.home.config import settings
 from peer.service.tick.phases import run_tick

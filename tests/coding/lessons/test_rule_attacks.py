@@ -12,7 +12,7 @@ from peer.coding.lessons.learning.repairs import derive_new_trigger
 from peer.coding.lessons.selection.situation import Selection
 from peer.coding.lessons.triggers import lookup, paths, probe
 from peer.coding.lessons.triggers.errors import find_error_line
-from peer.extensions.engines.references import list_candidates
+from peer.engines.references import list_candidates
 from peer.interfaces.formatting.messages import format_insight
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.provenance import Provenance

@@ -14,8 +14,8 @@ import pytest
 
 from peer.coding.pools.worker import foreground
 from peer.coding.tasks.dispatch.capacity import get_local_capacity
-from peer.extensions.engines.sandbox.launch import SRT_PACKAGE
-from peer.extensions.engines.sandbox.policy import list_private_paths
+from peer.engines.sandbox.launch import SRT_PACKAGE
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.platform.processes import find_processes_by_variable, is_process_running
 from peer.platform.terminal import is_world_readable_file
@@ -120,7 +120,7 @@ def test_worker_offers_only_usable_engines_and_hides_its_token(
         assert str(pool.token) in list_private_paths(peer)
         return "full"
 
-    monkeypatch.setattr("peer.extensions.engines.selection.engines.is_logged_out", lambda *_: True)
+    monkeypatch.setattr("peer.engines.selection.engines.is_logged_out", lambda *_: True)
     monkeypatch.setattr(foreground, "MIN_ADMISSION_WAIT_MS", 0)
     monkeypatch.setattr(foreground, "check_lease", inspect)
     files = pool.list_shared_files()

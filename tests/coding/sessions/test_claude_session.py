@@ -17,8 +17,8 @@ import pytest
 
 from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.coding.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.engines.programs.claude import monitor
-from peer.extensions.engines.programs.claude.waker import ClaudeWaker
+from peer.engines.programs.claude import monitor
+from peer.engines.programs.claude.waker import ClaudeWaker
 from peer.home.marks import is_served
 from peer.home.storage import open_home_in
 from tests.support.peer_cli import PeerCli, make_network
@@ -146,9 +146,7 @@ def test_scripted_run_is_not_a_session(monkeypatch: pytest.MonkeyPatch, entry_po
     """SESS-34."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
     arguments = ["claude"] if entry_point.startswith("sdk") else ["claude", "-p", "hello"]
-    monkeypatch.setattr(
-        "peer.extensions.engines.interface.waker.read_command_line", lambda pid: arguments
-    )
+    monkeypatch.setattr("peer.engines.interface.waker.read_command_line", lambda pid: arguments)
     assert ClaudeWaker("").identify() is None
 
 
@@ -177,9 +175,7 @@ def test_mode_before_the_first_prompt_comes_from_the_command_line_and_settings(
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_PROJECT_DIR", str(tmp_path))
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", "cli")
-    monkeypatch.setattr(
-        "peer.extensions.engines.interface.waker.read_command_line", lambda pid: arguments
-    )
+    monkeypatch.setattr("peer.engines.interface.waker.read_command_line", lambda pid: arguments)
     waker = ClaudeWaker("")
     state = waker.identify()
     assert state is not None

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from peer.coding.sessions.hooks.home_guard import touches_home
-from peer.extensions.engines.connect.config_files import RulesEntry, ServerEntry
-from peer.extensions.engines.connect.connector import load_connector
-from peer.extensions.engines.connect.environment import repair_forwarded_variables
+from peer.engines.connect.config_files import RulesEntry, ServerEntry
+from peer.engines.connect.connector import load_connector
+from peer.engines.connect.environment import repair_forwarded_variables
 from tests.support.peer_cli import PeerCli, make_network
 
 HOME = "/data/Application Support/soma"

@@ -16,9 +16,9 @@ import pytest
 from peer import Peer
 from peer.coding.sessions.runtime.registry import register_session
 from peer.coding.sessions.tools.middleware import WakerMiddleware
-from peer.extensions.engines.interface.waker import ProgramState, WakeError, select_hook_waker
-from peer.extensions.engines.programs.codex import threads
-from peer.extensions.engines.programs.codex.waker import CodexWaker
+from peer.engines.interface.waker import ProgramState, WakeError, select_hook_waker
+from peer.engines.programs.codex import threads
+from peer.engines.programs.codex.waker import CodexWaker
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.mcp.main import build_server
 from tests.support.agents.codex_daemon import FakeDaemon, FakeThread, serve_daemon

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from peer.coding.sessions.connect import install
-from peer.extensions.engines.connect.config_io import ConfigFileError
-from peer.extensions.engines.connect.connector import load_connector
+from peer.engines.connect.config_io import ConfigFileError
+from peer.engines.connect.connector import load_connector
 from peer.platform.programs import find_program
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network

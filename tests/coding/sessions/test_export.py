@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from peer.coding.sessions import export as sessions
-from peer.extensions.engines.export import reader
-from peer.extensions.engines.interface.conversation import (
+from peer.engines.export import reader
+from peer.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     format_conversation,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.engines.interface.waker import ProgramState, select_hook_waker
-from peer.extensions.engines.programs.gemini.waker import GeminiWaker
+from peer.engines.interface.waker import ProgramState, select_hook_waker
+from peer.engines.programs.gemini.waker import GeminiWaker
 
 
 @pytest.fixture(autouse=True)
@@ -13,16 +13,12 @@ def run_in_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("CI", raising=False)
     monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
     monkeypatch.setenv("GEMINI_SESSION_ID", "current")
-    monkeypatch.setattr(
-        "peer.extensions.engines.programs.gemini.waker.uses_terminal", lambda pid: True
-    )
+    monkeypatch.setattr("peer.engines.programs.gemini.waker.uses_terminal", lambda pid: True)
 
 
 def start_waker(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiWaker:
     command_line = ["node", "--max-old-space-size=4096", "/usr/bin/gemini", *arguments.split()]
-    monkeypatch.setattr(
-        "peer.extensions.engines.interface.waker.read_command_line", lambda pid: command_line
-    )
+    monkeypatch.setattr("peer.engines.interface.waker.read_command_line", lambda pid: command_line)
     return GeminiWaker("")
 
 
@@ -36,9 +32,7 @@ def test_run_without_a_user_is_no_session(monkeypatch: pytest.MonkeyPatch, argum
 
 def test_run_with_redirected_input_or_output_is_no_session(monkeypatch: pytest.MonkeyPatch) -> None:
     """SESS-33."""
-    monkeypatch.setattr(
-        "peer.extensions.engines.programs.gemini.waker.uses_terminal", lambda pid: False
-    )
+    monkeypatch.setattr("peer.engines.programs.gemini.waker.uses_terminal", lambda pid: False)
     assert start_waker(monkeypatch, "Work").identify() is None
 
 

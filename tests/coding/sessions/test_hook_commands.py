@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
-from peer.extensions.engines.connect import hook_settings
-from peer.extensions.engines.connect.connector import load_connector
-from peer.extensions.engines.connect.hook_settings import HookEntry
-from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.engines.connect import hook_settings
+from peer.engines.connect.connector import load_connector
+from peer.engines.connect.hook_settings import HookEntry
+from peer.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.platform.programs import find_program
 
 HOOK = HookEntry("settings.json", "PreToolUse", 20)
@@ -21,9 +21,7 @@ PLACEHOLDERS = {"home": "C:\\Kay's $home", "name": "kay@lab", "file": HOOK.file,
 @pytest.fixture(autouse=True)
 def _use_windows_without_git(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hook_settings, "HAS_WINDOWS_SHELLS", True)
-    monkeypatch.setattr(
-        "peer.extensions.engines.programs.claude.connect.find_git_shell", lambda name: None
-    )
+    monkeypatch.setattr("peer.engines.programs.claude.connect.find_git_shell", lambda name: None)
 
 
 def find_entry(agent: str) -> HookEntry:
@@ -59,9 +57,7 @@ def test_claudes_hook_moves_to_git_bash_once_that_is_installed(
     entry = find_entry("claude")
     text = entry.add_to("", placeholders)
     assert read_hook(text)["shell"] == "powershell"
-    monkeypatch.setattr(
-        "peer.extensions.engines.programs.claude.connect.find_git_shell", lambda name: name
-    )
+    monkeypatch.setattr("peer.engines.programs.claude.connect.find_git_shell", lambda name: name)
     hook = read_hook(entry.add_to(text, placeholders))
     assert "shell" not in hook
     assert " || " in hook["command"]

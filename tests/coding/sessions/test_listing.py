@@ -16,7 +16,7 @@ import pytest
 
 from peer.coding.sessions.runtime.exchange import publish_presence
 from peer.coding.sessions.runtime.registry import register_session
-from peer.extensions.engines.edit_tools import list_edited_files
+from peer.engines.edit_tools import list_edited_files
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from peer.home.storage.state_keys import TICK_STARTED_AT

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.interface.waker import ProgramState, WakeError
-from peer.extensions.engines.programs.opencode.waker import OpencodeWaker
+from peer.engines.interface.waker import ProgramState, WakeError
+from peer.engines.programs.opencode.waker import OpencodeWaker
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S
 from tests.support.processes import ChildProcess
@@ -96,7 +96,7 @@ def start_waker(
     for name, value in host.configure({})["mcp"]["peer"]["environment"].items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(
-        "peer.extensions.engines.interface.waker.read_command_line",
+        "peer.engines.interface.waker.read_command_line",
         lambda pid: ["opencode", *arguments],
     )
     return OpencodeWaker("")

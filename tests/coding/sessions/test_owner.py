@@ -10,7 +10,7 @@ import pytest
 from peer import Peer
 from peer.bus.mail.publication import queue_publication
 from peer.bus.mail.wake_report import predict_reason
-from peer.extensions.engines.selection.ranking import record_connection
+from peer.engines.selection.ranking import record_connection
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli import cli as root_command

@@ -12,7 +12,7 @@ from peer import Peer
 from peer.coding.sessions.hooks.hooks import handle_hook
 from peer.coding.sessions.runtime import registry
 from peer.coding.sessions.view_hooks import list_stuck_session_items
-from peer.extensions.engines.programs.codex import transcript
+from peer.engines.programs.codex import transcript
 from peer.home.caller import Caller
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import sessions as homes

@@ -18,7 +18,7 @@ from peer.coding.sessions.hooks.watcher import (
 from peer.coding.sessions.runtime.registry import list_live_sessions, record_activity
 from peer.coding.sessions.runtime.waking import END_OF_TURN, claim_wake, confirm_wakes
 from peer.coding.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.engines.interface.waker import ProgramState, WakeError, WakeMechanism, Waker
+from peer.engines.interface.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.interfaces.locator import Locator
 from tests.support import peer_cli
 from tests.support.network import make_trusting_network

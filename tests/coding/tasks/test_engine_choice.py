@@ -18,7 +18,7 @@ from peer.coding.tasks.submission import submit
 from peer.coding.tasks.views.tasks import summarize_task
 from peer.coding.tasks.wire.task_messages import SharedOptions
 from peer.coding.tasks.worker.loop import run_slot
-from peer.extensions.engines.selection.ranking import record_connection
+from peer.engines.selection.ranking import record_connection
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import paths

@@ -13,8 +13,8 @@ from peer.coding.tasks.lifecycle import transitions
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.worker.loop import run_slot
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.extensions.engines.selection import rate_limits
-from peer.extensions.engines.selection.status import get_cooldown
+from peer.engines.selection import rate_limits
+from peer.engines.selection.status import get_cooldown
 from soma_protocol import HOUR_MS
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network

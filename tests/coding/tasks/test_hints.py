@@ -11,9 +11,9 @@ import pytest
 
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.coding.tasks.workspace.hints import describe_refusals, list_task_hints
-from peer.extensions.engines.sandbox.policy import Sandbox
-from peer.extensions.engines.sandbox.refusals import RefusalFinder
-from peer.extensions.engines.wire import Refusal, RefusalKind
+from peer.engines.sandbox.policy import Sandbox
+from peer.engines.sandbox.refusals import RefusalFinder
+from peer.engines.wire import Refusal, RefusalKind
 from peer.home.config.settings import resolve_settings
 from peer.home.config.settings_editor import extend_setting
 from peer.home.local_peer import LocalPeer

@@ -16,8 +16,8 @@ from peer.coding.tasks.wire.task_messages import SharedOptions
 from peer.coding.tasks.worker.attempt import format_attempt_id
 from peer.coding.tasks.worker.loop import run_slot
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.extensions.engines.settings import WORK
-from peer.home import environment as user_environment
+from peer.engines import environment as user_environment
+from peer.engines.settings import WORK
 from peer.home.config import settings
 from peer.home.config.settings_editor import update_settings
 from peer.trust.approvals.mailbox import list_signed_requests

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from peer.coding.tasks.dispatch.candidates import select_model_engine
-from peer.extensions.engines import catalog, programs
-from peer.extensions.engines.connect.connector import list_connectors
-from peer.extensions.engines.edit_tools import list_edited_files
-from peer.extensions.engines.interface.waker import select_hook_waker
-from peer.extensions.engines.sandbox.account_paths import list_account_paths
-from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.selection.login_exposure import exposes_login
-from peer.extensions.engines.selection.status import list_engine_programs
+from peer.engines import catalog, programs
+from peer.engines.connect.connector import list_connectors
+from peer.engines.edit_tools import list_edited_files
+from peer.engines.interface.waker import select_hook_waker
+from peer.engines.sandbox.account_paths import list_account_paths
+from peer.engines.selection.engines import get_engine
+from peer.engines.selection.login_exposure import exposes_login
+from peer.engines.selection.status import list_engine_programs
 from peer.home.agent_programs import PROGRAM_NAMES
 from tests.support.network import make_network
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 NEW_PROGRAM = {
     "__init__.py": """
-from peer.extensions.engines.catalog.descriptor import AgentProgram
+from peer.engines.catalog.descriptor import AgentProgram
 
 class Program(AgentProgram):
     connector = "parts:CONNECTOR"
@@ -39,11 +39,11 @@ class Program(AgentProgram):
     edit_tools = {"save": "path"}
 """,
     "parts.py": """
-from peer.extensions.engines.interface.command import CommandEngine
-from peer.extensions.engines.interface.waker import Waker
-from peer.extensions.engines.connect.config_files import ServerEntry
-from peer.extensions.engines.connect.connector import SERVER, Connector
-from peer.extensions.engines.connect.connector import ConfigDirectory
+from peer.engines.interface.command import CommandEngine
+from peer.engines.interface.waker import Waker
+from peer.engines.connect.config_files import ServerEntry
+from peer.engines.connect.connector import SERVER, Connector
+from peer.engines.connect.connector import ConfigDirectory
 
 ENGINE = CommandEngine("nova --print")
 CONNECTOR = Connector(

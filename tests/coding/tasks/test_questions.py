@@ -14,7 +14,7 @@ from peer.coding.tasks.views.report import build_report
 from peer.coding.tasks.views.tasks import summarize_task
 from peer.coding.tasks.worker.attempt import format_attempt_id
 from peer.coding.tasks.worker.loop import run_slot
-from peer.extensions.engines.interface.transcript import read_transcript
+from peer.engines.interface.transcript import read_transcript
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.engines.resource_limits import parse_limits
+from peer.engines.resource_limits import parse_limits
 
 
 @pytest.mark.parametrize(("disk_mb", "floor_mb"), [(100, 16), (8_000, 400), (500_000, 2_048)])

@@ -7,7 +7,7 @@ import pytest
 from peer.coding.tasks.lifecycle import transitions
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission import drafts
-from peer.extensions.engines.acp.permissions import collect_answers
+from peer.engines.acp.permissions import collect_answers
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, list_approvals
 from soma_protocol.errors import HumanNeededError, UsageError

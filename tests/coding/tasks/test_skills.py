@@ -13,7 +13,7 @@ from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.operations.task import get_task
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.views.models import TaskSummary
-from peer.extensions.engines.skill_format import SkillError, parse_skill
+from peer.engines.skill_format import SkillError, parse_skill
 from peer.interfaces.api.peer import Peer
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.selection.ranking import list_offered_engines
-from peer.home.environment import get_search_path
+from peer.engines.environment import get_search_path
+from peer.engines.selection.ranking import list_offered_engines
 from peer.platform.programs import find_program
 from peer.trust.governance.squads import find_squad_coordinator
 from soma_protocol.governance.documents import Member, MemberKey, Roster

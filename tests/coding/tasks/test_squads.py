@@ -21,8 +21,8 @@ from peer.coding.tasks.views import task_notes, tasks
 from peer.coding.tasks.views.task_items import list_task_items
 from peer.coding.tasks.waiting import wait_for_task
 from peer.coding.tasks.worker.loop import recover_orphaned_tasks, run_slot
-from peer.extensions.engines.selection import rate_limits
-from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
+from peer.engines.selection import rate_limits
+from peer.engines.selection.status import ALL_PAUSED_REASON
 from peer.home.config import settings
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.governance import charter_rules

@@ -7,7 +7,7 @@ import pytest
 from peer.coding.tasks.wire import tasks
 from peer.coding.tasks.wire.task_messages import Assignment
 from peer.coding.tasks.wire.tasks import FINISHED_STATES, TRANSITIONS
-from peer.extensions.engines.wire import escalate_level
+from peer.engines.wire import escalate_level
 from soma_protocol import limits
 from soma_protocol.canonical import encode
 from soma_protocol.errors import RuleError

@@ -12,8 +12,8 @@ import pytest
 from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.storage.options import TaskOrigin
 from peer.coding.tasks.submission.submit import add_account
-from peer.extensions.engines.sandbox.policy import open_sandbox
-from peer.home.environment import load_account, record_user_environment
+from peer.engines.environment import load_account, record_user_environment
+from peer.engines.sandbox.policy import open_sandbox
 from peer.interfaces.api.peer import Peer
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.peer_cli import PeerCli, make_network

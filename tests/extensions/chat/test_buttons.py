@@ -85,7 +85,7 @@ def phone(monkeypatch: pytest.MonkeyPatch) -> MemoryPhone:
 @pytest.fixture
 def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, phone: MemoryPhone) -> Iterator[Shop]:
     """Yield machines of which the laptop reads the chat, and the server has the agent."""
-    monkeypatch.setattr("peer.home.environment.start_user_process", refuse_process)
+    monkeypatch.setattr("peer.engines.environment.start_user_process", refuse_process)
     laptop = create_laptop(tmp_path, monkeypatch)
     for key, value in phone.write_settings(tmp_path).items():
         laptop("config", "set", key, value)

@@ -15,11 +15,11 @@ pytest.importorskip("peer.coding.tasks")
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.worker.loop import run_slot
+from peer.engines.sandbox.environment import allowed_environment
+from peer.engines.selection.rate_limits import start_cooldown
 from peer.extensions.chat import targets
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.sync import send_test_notification, sync_notifications
-from peer.extensions.engines.sandbox.environment import allowed_environment
-from peer.extensions.engines.selection.rate_limits import start_cooldown
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.runner import run_monitored_tick
@@ -196,7 +196,7 @@ def test_tick_starts_a_process_only_if_something_changed(
         starts.append(arguments)
         raise OSError
 
-    monkeypatch.setattr("peer.home.environment.start_user_process", start)
+    monkeypatch.setattr("peer.engines.environment.start_user_process", start)
     with open_local_peer(make_network(tmp_path), "core") as core:
         set_targets(core, service.url)
         run_monitored_tick(core)

@@ -40,7 +40,7 @@ def phone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
 
     monkeypatch.setattr(connect_command, "_show_instructions", send_code)
     monkeypatch.setattr(pairing, "_POLL_INTERVAL_MS", 10)
-    monkeypatch.setattr("peer.home.environment.start_user_process", refuse_process)
+    monkeypatch.setattr("peer.engines.environment.start_user_process", refuse_process)
     with request.param() as server:
         yield server
 

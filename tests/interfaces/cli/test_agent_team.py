@@ -31,7 +31,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 @pytest.fixture
 def engines(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("find_sandbox_problem", "check_engines", "list_login_warnings"):
-        monkeypatch.setattr(f"peer.extensions.engines.turns.definition.{name}", lambda *_: ())
+        monkeypatch.setattr(f"peer.agents.definition.engine_keys.{name}", lambda *_: ())
 
 
 @pytest.fixture

@@ -178,8 +178,8 @@ def test_frequent_commands_do_not_import_unneeded_packages(
 ONLY_FOR_WORK = (
     "peer.coding.code.merging",
     "peer.extensions.collective.voting",
-    "peer.extensions.engines.sandbox",
-    "peer.extensions.engines.selection",
+    "peer.engines.sandbox",
+    "peer.engines.selection",
     "peer.extensions.search.embedding",
     "peer.coding.sessions.connect",
     "peer.coding.tasks.syncing",

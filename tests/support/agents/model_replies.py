@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
-from peer.extensions.engines.api.client import ModelClient
-from peer.extensions.engines.api.history import SessionLog
-from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, Tool, ToolResult
-from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.providers import list_providers
+from peer.engines.api.agent import AgentSetup, ApiAgent
+from peer.engines.api.client import ModelClient
+from peer.engines.api.history import SessionLog
+from peer.engines.api.tools import WORKSPACE_TOOLS, Tool, ToolResult
+from peer.engines.interface.engine import EngineEvent
+from peer.engines.providers import list_providers
 from peer.home.config.settings import build_settings
 from tests.support.servers.json_server import Json, Responder, Response, serve_json
 

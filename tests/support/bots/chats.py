@@ -42,7 +42,7 @@ class TeamChat(MemoryPhone):
 @pytest.fixture
 def make_chat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., TeamChat]]:
     monkeypatch.setattr(launcher, "start_turn", lambda *_: None)  # The team runs the turns.
-    monkeypatch.setattr("peer.home.environment.start_user_process", refuse_process)
+    monkeypatch.setattr("peer.engines.environment.start_user_process", refuse_process)
     with ExitStack() as stack:
 
         def make(**functions: Any) -> TeamChat:

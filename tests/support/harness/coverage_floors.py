@@ -11,7 +11,7 @@ from coverage import Coverage
 DEFAULT_FLOOR_PERCENT = 75
 # These floors are slightly below the measured values. Raise one when its package gains unit tests.
 FLOOR_PERCENT = {
-    "peer/extensions/engines/programs": 65,
+    "peer/engines/programs": 65,
     "peer/interfaces/cli": 73,
     "peer/interfaces/demo": 55,
     "peer/interfaces/formatting": 70,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.extensions.engines.sandbox.support import commit_all
+from tests.engines.sandbox.support import commit_all
 
 
 def define(description: str, body: str = "Do it.", fields: str = "") -> str:

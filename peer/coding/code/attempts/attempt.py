@@ -46,9 +46,9 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.worker.attempt import SETUP_OUTPUT, Attempt
 from peer.coding.tasks.worker.prompt import REVIEWED_DIFF
-from peer.extensions.engines.interface.engine import Engine
-from peer.extensions.engines.sandbox.launch import offline_prefix
-from peer.extensions.engines.sandbox.policy import (
+from peer.engines.interface.engine import Engine
+from peer.engines.sandbox.launch import offline_prefix
+from peer.engines.sandbox.policy import (
     SandboxAdditions,
 )
 from peer.home.storage.paths import write_private

@@ -14,7 +14,7 @@ from peer.coding.tasks.repository.repositories import open_mirror
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.coding.tasks.worker.attempt import Attempt
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.untrusted import quote_untrusted
 
 UNCOMMITTED_DIFF = "uncommitted-change.diff"

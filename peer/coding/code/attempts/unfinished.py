@@ -14,7 +14,7 @@ from typing import Literal
 from peer.coding.code.workspace.worktree import WorkspaceState
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.storage.rows import TaskAttempt
-from peer.extensions.engines.wire import MAX_QUESTION_CHARS
+from peer.engines.wire import MAX_QUESTION_CHARS
 from peer.home.untrusted import quote_untrusted
 from soma_protocol.records import replace
 

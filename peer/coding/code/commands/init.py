@@ -10,7 +10,7 @@ from peer.coding.code.submission.initialize import Initialization, Initializer
 from peer.coding.tasks.cli.start import is_interactive
 from peer.coding.tasks.commands.task import group
 from peer.coding.tasks.lifecycle.baselines import DRAFT_HINT, DRAFT_QUESTION
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation

@@ -33,7 +33,7 @@ from peer.coding.tasks.git.external_content import (
 from peer.coding.tasks.git.mirror import TaskMirror, read_shallow_commits
 from peer.coding.tasks.git.path_text import format_paths
 from peer.coding.tasks.git.rules import GitRules, append_settings, install_rules
-from peer.extensions.engines.file_names import GIT_PIN_FILE
+from peer.engines.file_names import GIT_PIN_FILE
 from peer.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError
 

@@ -50,7 +50,7 @@ from peer.coding.tasks.repository.repositories import open_mirror
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.transfer.artifacts import unpack_received
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel
 from soma_protocol.errors import NotFoundError, UsageError

@@ -78,7 +78,7 @@ from peer.coding.tasks.policy.user_review import (
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home import lock
 from peer.home.caller import require_user
 from peer.home.extension_points import list_hooks

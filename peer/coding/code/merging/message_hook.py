@@ -29,7 +29,7 @@ from peer.coding.tasks.repository.repo_config import read_repository_config
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.task_paths import WORKSPACE
 from peer.coding.tasks.workspace.hints import describe_refusals
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.platform.shell import join_posix

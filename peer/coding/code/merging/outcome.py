@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.coding.code.merging.errors import QueueFailure
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.text import JsonModel
 from soma_protocol.records import record
 

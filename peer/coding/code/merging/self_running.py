@@ -26,7 +26,7 @@ from peer.coding.tasks.git.command import LINK_MODE, SUBMODULE_MODE, Git, GitErr
 from peer.coding.tasks.git.objects import ListedFile, list_tree, read_blob, read_blobs
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.policy.acceptance import FileReason
-from peer.extensions.engines.references import MAX_REFERENCE_DEPTH, list_candidates
+from peer.engines.references import MAX_REFERENCE_DEPTH, list_candidates
 
 # Each name matches a file or a directory at any depth, in any case. `*` does not match a slash.
 _NAMES: dict[FileReason, str] = {

@@ -34,7 +34,7 @@ from peer.coding.tasks.storage.merge_queues import MergeQueue
 from peer.coding.tasks.storage.rows import ResultMetadata, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import CheckSummary
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import project, replace
 

@@ -25,7 +25,7 @@ from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.waiting import wait_for_task
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.coding.tasks.wire.tasks import AGENT
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.config.toml_source import parse_toml
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets

@@ -16,7 +16,7 @@ from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.coding.tasks.wire.task_messages import CheckSummary
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.coding.tasks.workspace.hints import describe_refusals
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import record, replace
 

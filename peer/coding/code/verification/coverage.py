@@ -26,7 +26,7 @@ from peer.coding.tasks.repository.repository_data import PASSES, locate_reposito
 from peer.coding.tasks.storage.merge_queues import MergeQueue
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.wire.task_messages import MAX_OMISSIONS, CheckSummary, Coverage
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import write_private
 from peer.home.text import one_line

@@ -12,7 +12,7 @@ from peer.coding.tasks.formatting.findings import (
     format_task_command,
 )
 from peer.coding.tasks.lifecycle.evidence import describe_evidence
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.text import format_count
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text

@@ -11,7 +11,7 @@ from peer.coding.tasks.lifecycle.states import is_ready
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.local_peer import LocalPeer
 from peer.home.text import (
     format_count,

@@ -25,7 +25,7 @@ from peer.coding.code.web.changes import build_changes
 from peer.coding.tasks.syncing import refresh_results
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.tasks import summarize_task
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.clock import SystemEntropy
 from peer.home.storage.paths import Identity
 from peer.home.text import Row, format_count

@@ -20,7 +20,7 @@ from peer.coding.tasks.git.mirror import TaskMirror
 from peer.coding.tasks.repository.detection import read_workspace_rules
 from peer.coding.tasks.repository.repositories import load_clone
 from peer.coding.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.engines.catalog import list_programs
+from peer.engines.catalog import list_programs
 from peer.home.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
 from peer.platform.encoding import encode_losslessly

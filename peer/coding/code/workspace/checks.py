@@ -50,8 +50,8 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_paths import FILES, WORKSPACE, get_task_dir
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.coding.tasks.workspace.resources import ExceededLimit
-from peer.extensions.engines.sandbox.policy import SandboxMode
-from peer.extensions.engines.wire import Refusal
+from peer.engines.sandbox.policy import SandboxMode
+from peer.engines.wire import Refusal
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.home.text import one_line

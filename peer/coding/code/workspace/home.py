@@ -11,7 +11,7 @@ from peer.coding.tasks.repository.network_access import get_approved_access
 from peer.coding.tasks.storage.merge_queues import MergeQueue
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.turns.task_records import list_hidden_directories
-from peer.extensions.engines.sandbox.policy import SandboxAdditions
+from peer.engines.sandbox.policy import SandboxAdditions
 from peer.home.local_peer import LocalPeer
 from peer.platform.deletion import make_accessible
 

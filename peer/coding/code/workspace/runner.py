@@ -16,19 +16,19 @@ from peer.coding.tasks.lifecycle import faults
 from peer.coding.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.coding.tasks.policy.confinement import describe_missing_sandbox
 from peer.coding.tasks.workspace.resources import ExceededLimit, ResourceMonitor
-from peer.extensions.engines.sandbox.editable import redirect_variables
-from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
-from peer.extensions.engines.sandbox.policy import (
+from peer.engines.sandbox.editable import redirect_variables
+from peer.engines.sandbox.launch import Launch, launch_in_sandbox
+from peer.engines.sandbox.policy import (
     NO_ADDITIONS,
     Sandbox,
     SandboxAdditions,
     SandboxMode,
     open_sandbox,
 )
-from peer.extensions.engines.sandbox.probe import update_sandbox_problem
-from peer.extensions.engines.sandbox.refusals import RefusalFinder, build_policy_refusal
-from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
-from peer.extensions.engines.wire import MAX_REFUSALS, Refusal
+from peer.engines.sandbox.probe import update_sandbox_problem
+from peer.engines.sandbox.refusals import RefusalFinder, build_policy_refusal
+from peer.engines.sandbox.spawn import build_unconfined_environment, start_process
+from peer.engines.wire import MAX_REFUSALS, Refusal
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess
 from peer.home.text import one_line

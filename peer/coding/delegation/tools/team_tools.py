@@ -42,7 +42,7 @@ from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.syncing import sync_tasks
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line

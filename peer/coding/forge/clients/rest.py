@@ -23,7 +23,7 @@ from peer.coding.forge.clients.errors import (
     RefusedError,
 )
 from peer.coding.forge.clients.records import ForgeLocation
-from peer.extensions.engines.sandbox.ports import LOOPBACK_HOSTS
+from peer.engines.sandbox.ports import LOOPBACK_HOSTS
 from peer.home.clock import SystemClock
 from peer.home.http import HttpRequestError, HttpResponse, send_request
 from peer.home.text import one_line

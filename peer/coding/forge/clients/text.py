@@ -16,7 +16,7 @@ from collections import Counter
 
 from peer.coding.code.git.message_text import BOT_COMMAND, remove_directives
 from peer.coding.tasks.git.message_text import remove_invisible
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.secrets import MASK, SecretDetector, mask_secrets
 
 # The group is the address.

@@ -13,7 +13,7 @@ from peer.coding.forge.storage.forge import ForgeIssueStore
 from peer.coding.forge.views import summarize_forges
 from peer.coding.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.coding.tasks.storage.options import TaskOptions
-from peer.extensions.engines.omissions import Omission, format_omissions
+from peer.engines.omissions import Omission, format_omissions
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count, format_minute, format_usd

@@ -24,7 +24,7 @@ from peer.coding.forge.clients.tokens import find_token
 from peer.coding.forge.clients.uploads import list_files
 from peer.coding.forge.polling import feedback_rules as rules
 from peer.coding.forge.polling.context import PollContext
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.secrets import SecretDetector
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import wire

@@ -9,8 +9,8 @@ from typing import Literal
 from peer.coding.forge.clients.records import Check, CheckState, Comment
 from peer.coding.forge.clients.text import clean_log
 from peer.coding.tasks.storage.rows import Task
-from peer.extensions.engines.interface.transcript import shorten_text
-from peer.extensions.engines.omissions import Omission, format_omissions
+from peer.engines.interface.transcript import shorten_text
+from peer.engines.omissions import Omission, format_omissions
 from peer.home.untrusted import quote_untrusted
 from soma_protocol.records import record
 

@@ -31,7 +31,7 @@ from peer.coding.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.wire.task_messages import ForgeOrigin
 from peer.coding.tasks.wire.tasks import AGENT
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import SomaError, UsageError

@@ -14,7 +14,7 @@ from peer.coding.handoff import take_back
 from peer.coding.handoff.actions import take_back_handoff
 from peer.coding.handoff.commands import group
 from peer.coding.tasks.formatting.findings import escape_path
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.text import format_count
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation

@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from pathlib import PurePath
 
-from peer.extensions.engines.catalog import list_equipment_paths, list_programs
-from peer.extensions.engines.catalog.descriptor import AgentProgram
+from peer.engines.catalog import list_equipment_paths, list_programs
+from peer.engines.catalog.descriptor import AgentProgram
 from peer.home.repository import find_repository
 from peer.platform.encoding import decode_text
 from peer.platform.untrusted_files import open_untrusted_file

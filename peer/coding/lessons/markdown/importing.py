@@ -49,7 +49,7 @@ from peer.coding.lessons.storage.imports import (
     ImportOptions,
     ImportStore,
 )
-from peer.extensions.engines.references import (
+from peer.engines.references import (
     is_file_name,
     list_references,
 )

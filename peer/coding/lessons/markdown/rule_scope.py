@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from peer.coding.lessons.markdown.files import EDITOR_RULE_PATHS
 from peer.coding.lessons.markdown.sections import GLOB_FIELDS
-from peer.extensions.engines.catalog import list_equipment_paths
+from peer.engines.catalog import list_equipment_paths
 from soma_protocol import limits
 from soma_protocol.messages import InsightTriggers
 

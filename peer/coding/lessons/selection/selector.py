@@ -23,7 +23,7 @@ from peer.coding.lessons.selection.situation import PromptEntry, Selection, Situ
 from peer.coding.lessons.staleness import FileHistory
 from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.lessons.triggers.paths import list_cited_paths
-from peer.extensions.engines.interface.mentions import measure_escaped_bytes
+from peer.engines.interface.mentions import measure_escaped_bytes
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.curation.caveats import append_caveats, list_caveats

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 
 from peer.coding.lessons.triggers.errors import has_error_sign, shorten_output
-from peer.extensions.engines.edit_tools import list_patched_paths, locate_file
+from peer.engines.edit_tools import list_patched_paths, locate_file
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:

@@ -19,9 +19,9 @@ from peer.coding.pools.pool_worker import (
 from peer.coding.pools.worker import preflight, shutdown
 from peer.coding.tasks.hand_back import wait_for_attempts
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.sandbox.account_paths import record_account_paths
-from peer.extensions.engines.selection.ranking import list_offered_engines
-from peer.extensions.engines.settings import WORK
+from peer.engines.sandbox.account_paths import record_account_paths
+from peer.engines.selection.ranking import list_offered_engines
+from peer.engines.settings import WORK
 from peer.home.clock import SystemClock, SystemEntropy, sleep_ms
 from peer.home.config.settings import (
     SETTINGS_FILE,

@@ -6,13 +6,13 @@ A pool worker runs unattended, so it refuses to start where an ordinary peer wou
 from __future__ import annotations
 
 from peer.coding.tasks.settings import CUSTOM_METHODS
-from peer.extensions.engines.catalog import list_built_in_engines
-from peer.extensions.engines.sandbox.probe import find_sandbox_problem
-from peer.extensions.engines.selection.billing import list_withheld_keys
-from peer.extensions.engines.selection.engines import get_engine, lacks_login
-from peer.extensions.engines.selection.ranking import list_offered_engines
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.wire import LEVELS
+from peer.engines.catalog import list_built_in_engines
+from peer.engines.sandbox.probe import find_sandbox_problem
+from peer.engines.selection.billing import list_withheld_keys
+from peer.engines.selection.engines import get_engine, lacks_login
+from peer.engines.selection.ranking import list_offered_engines
+from peer.engines.settings import WORK
+from peer.engines.wire import LEVELS
 from peer.home.config.settings import environment_name
 from peer.home.local_peer import LocalPeer
 from peer.platform.programs import find_program

@@ -15,7 +15,7 @@ from peer.coding.sessions.connect.connect import (
     find_peers,
 )
 from peer.coding.sessions.connect.connections import list_installed_agents
-from peer.extensions.engines.connect.connector import (
+from peer.engines.connect.connector import (
     HOME_EXPOSURE,
     Connector,
     list_connectors,

@@ -12,9 +12,9 @@ import click
 from peer.coding.sessions.hooks import hooks
 from peer.coding.sessions.hooks.prompt_hook import drop_inherited_settings
 from peer.coding.sessions.runtime.waking import fail_wake
-from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
-from peer.extensions.engines.interface.waker import select_hook_waker
-from peer.extensions.engines.json_fields import parse_object
+from peer.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.engines.interface.waker import select_hook_waker
+from peer.engines.json_fields import parse_object
 from peer.home.caller import RUN_VARIABLES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
@@ -26,7 +26,7 @@ from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
-# must stay below the timeout in `peer.extensions.engines.connect.hook_settings`.
+# must stay below the timeout in `peer.engines.connect.hook_settings`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
 

@@ -15,8 +15,8 @@ from peer.coding.sessions.connect.connections import (
 )
 from peer.coding.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.coding.sessions.runtime.registry import list_live_sessions
-from peer.extensions.engines.connect.connector import Connector
-from peer.extensions.engines.selection.ranking import record_connection
+from peer.engines.connect.connector import Connector
+from peer.engines.selection.ranking import record_connection
 from peer.home.local_peer import open_peer
 from peer.home.storage import open_home_in, paths
 from peer.home.storage.paths import Identity

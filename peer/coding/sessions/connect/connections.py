@@ -11,16 +11,16 @@ import os
 import re
 from collections.abc import Iterator
 
-from peer.extensions.engines.connect.config_files import (
+from peer.engines.connect.config_files import (
     GeneratedFile,
     ServerEntry,
     VariablesEntry,
 )
-from peer.extensions.engines.connect.config_io import (
+from peer.engines.connect.config_io import (
     read_config_file,
     read_setting,
 )
-from peer.extensions.engines.connect.connector import Connector, list_connectors, load_connector
+from peer.engines.connect.connector import Connector, list_connectors, load_connector
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 

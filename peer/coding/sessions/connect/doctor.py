@@ -15,9 +15,9 @@ from peer.coding.sessions.connect.manual_steps import check_search_path, list_ma
 from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.coding.sessions.settings import SESSIONS
 from peer.coding.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.engines.connect.config_io import ConfigFileError
-from peer.extensions.engines.connect.connector import Connector, list_connectors
-from peer.extensions.engines.interface.waker import create_waker
+from peer.engines.connect.config_io import ConfigFileError
+from peer.engines.connect.connector import Connector, list_connectors
+from peer.engines.interface.waker import create_waker
 from peer.home.config.settings import Settings, load_settings
 from peer.home.findings import (
     Finding,

@@ -13,13 +13,13 @@ from difflib import unified_diff
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.extensions.engines.connect.config_io import (
+from peer.engines.connect.config_io import (
     check_writable,
     read_config_file,
     write_config_file,
 )
-from peer.extensions.engines.connect.connector import Connector
-from peer.extensions.engines.connect.hook_settings import HookEntry
+from peer.engines.connect.connector import Connector
+from peer.engines.connect.hook_settings import HookEntry
 from peer.home.storage.paths import make_private_folder, write_private
 
 

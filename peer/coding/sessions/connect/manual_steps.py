@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import sys
 
-from peer.extensions.engines.connect.config_io import read_setting
-from peer.extensions.engines.connect.connector import Connector
-from peer.extensions.engines.connect.hook_settings import WITHOUT_HOOKS
+from peer.engines.connect.config_io import read_setting
+from peer.engines.connect.connector import Connector
+from peer.engines.connect.hook_settings import WITHOUT_HOOKS
 from peer.home.findings import Findings, finding_critical, finding_warn
 from peer.platform.programs import find_program
 

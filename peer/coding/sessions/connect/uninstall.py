@@ -6,7 +6,7 @@ from functools import partial
 
 from peer.coding.sessions.connect.connect import disconnect_agent
 from peer.coding.sessions.connect.connections import find_connection
-from peer.extensions.engines.connect.connector import Connector, list_connectors
+from peer.engines.connect.connector import Connector, list_connectors
 from peer.home.storage import paths
 from peer.interfaces.locator import Locator
 from peer.service.hooks import UninstallStep

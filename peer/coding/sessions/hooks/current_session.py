@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.coding.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
-from peer.extensions.engines.catalog import get_program, list_programs
+from peer.engines.catalog import get_program, list_programs
 from peer.home.agent_programs import find_marked_program
 from peer.home.caller import PROGRAM_VARIABLE, UNREGISTERED
 from peer.home.storage import Home

@@ -15,7 +15,7 @@ import sys
 
 from peer.coding.sessions.hooks.home_guard import touches_home
 from peer.coding.sessions.runtime import AFTER_TOOL_EVENTS
-from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
+from peer.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.home.manifest import import_manifests
 from peer.platform.terminal import is_terminal
 

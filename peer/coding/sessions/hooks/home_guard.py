@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 
-from peer.extensions.engines.edit_tools import list_patched_paths
+from peer.engines.edit_tools import list_patched_paths
 from peer.home.agent_access import is_closed_path
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.

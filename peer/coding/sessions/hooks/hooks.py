@@ -43,9 +43,9 @@ from peer.coding.sessions.storage.agent_sessions import (
     SessionState,
 )
 from peer.coding.sessions.storage.wakes import WakeStore
-from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
-from peer.extensions.engines.interface.mentions import escape_quotations, measure_escaped_bytes
-from peer.extensions.engines.interface.waker import HookPayload, Waker, select_hook_waker
+from peer.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
+from peer.engines.interface.mentions import escape_quotations, measure_escaped_bytes
+from peer.engines.interface.waker import HookPayload, Waker, select_hook_waker
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 
 from peer.coding.sessions.hooks.fast_hook import read_input
 from peer.coding.sessions.hooks.hooks import handle_hook
-from peer.extensions.engines.json_fields import parse_object
+from peer.engines.json_fields import parse_object
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
 from soma_protocol.errors import SomaError

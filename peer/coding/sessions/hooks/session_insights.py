@@ -7,7 +7,7 @@ import os
 from peer.coding.lessons.selection.situation import Situation
 from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.engines.interface.waker import HookPayload, Waker
+from peer.engines.interface.waker import HookPayload, Waker
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository, find_root_commit
 from peer.knowledge.insights.relevance import build_scope

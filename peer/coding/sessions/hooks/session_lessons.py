@@ -9,7 +9,7 @@ from peer.coding.lessons.storage.lesson_cues import LessonCueStore
 from peer.coding.lessons.triggers.tool_calls import ToolOutcome
 from peer.coding.sessions.hooks.session_insights import build_hook_situation
 from peer.coding.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.engines.interface.waker import HookPayload, Waker
+from peer.engines.interface.waker import HookPayload, Waker
 from peer.home.local_peer import LocalPeer
 
 

@@ -13,8 +13,8 @@ from peer.coding.sessions.hooks.tool_triggers import (
     split_by_working_tree,
 )
 from peer.coding.sessions.storage.agent_sessions import AgentSession
-from peer.extensions.engines.interface.mentions import measure_escaped_bytes
-from peer.extensions.engines.interface.waker import HookPayload, Waker
+from peer.engines.interface.mentions import measure_escaped_bytes
+from peer.engines.interface.waker import HookPayload, Waker
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 

@@ -8,7 +8,7 @@ them for a few minutes, until the insight gains support, or until the context is
 from __future__ import annotations
 
 from peer.coding.lessons.triggers.tool_calls import group_named_paths
-from peer.extensions.engines.edit_tools import EDIT_EVENTS, locate_file
+from peer.engines.edit_tools import EDIT_EVENTS, locate_file
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from peer.coding.sessions.runtime.exchange import PresenceSync, publish_presence
 from peer.coding.sessions.runtime.routing import route_messages
 from peer.coding.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.coding.sessions.storage.wakes import WakeStore
-from peer.extensions.engines.interface.waker import ProgramState, WakeError, WakeMechanism, Waker
+from peer.engines.interface.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.home.caller import UNREGISTERED
 from peer.home.clock import Clock, SystemClock
 from peer.home.local_peer import LocalPeer, open_peer

@@ -9,7 +9,7 @@ from __future__ import annotations
 from peer.coding.sessions.runtime.presence import list_cluster_sessions
 from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.coding.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.engines.state_keys import CONNECTED_PROGRAMS
+from peer.engines.state_keys import CONNECTED_PROGRAMS
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Action, allows

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from peer.coding.sessions.hooks.watcher import SessionWatcher
 from peer.coding.sessions.tools.middleware import WakerMiddleware
-from peer.extensions.engines.connect.environment import repair_forwarded_variables
-from peer.extensions.engines.interface.waker import Waker, create_waker
+from peer.engines.connect.environment import repair_forwarded_variables
+from peer.engines.interface.waker import Waker, create_waker
 from peer.home.caller import PROGRAM_VARIABLE
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.main import announce_start, build_server, run_server

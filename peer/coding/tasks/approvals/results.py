@@ -22,7 +22,7 @@ from peer.coding.tasks.submission.commands import stage_command
 from peer.coding.tasks.views.questions import is_awaiting_user
 from peer.coding.tasks.views.results import list_gated_paths, needs_acceptance
 from peer.coding.tasks.wire.tasks import PLAN
-from peer.extensions.engines.acp.permissions import is_permission_question
+from peer.engines.acp.permissions import is_permission_question
 from peer.home.text import one_line
 from peer.trust.approvals.kinds import ApprovalKind, build_request
 from peer.trust.approvals.store import Approval, ApprovalStore

@@ -21,7 +21,7 @@ from peer.coding.tasks.storage.rows import MAX_USAGE, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import ForgeOrigin
 from peer.coding.tasks.wire.tasks import ReasonCode
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_usd

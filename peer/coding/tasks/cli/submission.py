@@ -16,7 +16,7 @@ from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.prepare import PreparedTasks
 from peer.coding.tasks.views.models import TaskSummary
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row

@@ -38,7 +38,7 @@ from peer.coding.tasks.turns.tasks import add_task
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.questions import describe_early_acceptance
 from peer.coding.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
-from peer.extensions.engines.omissions import Omission, format_omissions
+from peer.engines.omissions import Omission, format_omissions
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.home.local_peer import LocalPeer

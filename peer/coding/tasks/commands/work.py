@@ -14,7 +14,7 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.wire.tasks import BUILTIN_METHODS
 from peer.coding.tasks.worker.loop import TaskRunner, run_worker
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.home.environment import use_user_environment
+from peer.engines.environment import use_user_environment
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.processes.departure import begin_process_departure
 from peer.home.storage.paths import Identity, read_identity

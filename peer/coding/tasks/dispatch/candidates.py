@@ -6,15 +6,15 @@ import re
 from collections.abc import Sequence
 
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.extensions.engines.catalog import get_program, list_programs
-from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.engines.selection.ranking import (
+from peer.engines.catalog import get_program, list_programs
+from peer.engines.selection.candidate import Candidate
+from peer.engines.selection.ranking import (
     list_entries,
     list_level_candidates,
     parse_candidates,
 )
-from peer.extensions.engines.selection.status import list_installed_engines
-from peer.extensions.engines.wire import escalate_level
+from peer.engines.selection.status import list_installed_engines
+from peer.engines.wire import escalate_level
 from peer.home.local_peer import LocalPeer
 
 

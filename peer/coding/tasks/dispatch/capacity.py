@@ -8,9 +8,9 @@ from peer.coding.tasks.state_keys import WORK_REVISION
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.heartbeat import Capacity
 from peer.coding.tasks.wire.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
-from peer.extensions.engines.selection.ranking import list_offered_engines
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.state_keys import SANDBOX_PROBE
+from peer.engines.selection.ranking import list_offered_engines
+from peer.engines.settings import WORK
+from peer.engines.state_keys import SANDBOX_PROBE
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import is_departing
 from peer.home.validation import validate_topics

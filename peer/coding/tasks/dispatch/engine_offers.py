@@ -7,9 +7,9 @@ from peer.coding.tasks.lifecycle.leases import get_advertised_capacity
 from peer.coding.tasks.policy.workers import accepts_tasks, list_possible_workers
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.coding.tasks.wire.tasks import WORK_VERSION
-from peer.extensions.engines.providers import list_providers
-from peer.extensions.engines.selection import ranking
-from peer.extensions.engines.selection.status import list_engine_programs
+from peer.engines.providers import list_providers
+from peer.engines.selection import ranking
+from peer.engines.selection.status import list_engine_programs
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import is_pool_worker, list_squad_pools
 from soma_protocol.errors import UsageError

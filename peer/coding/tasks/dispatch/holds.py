@@ -26,8 +26,8 @@ from peer.coding.tasks.state_keys import (
 )
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, MODEL_API, WORK
-from peer.extensions.engines.state_keys import SANDBOX_PROBE
+from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, MODEL_API, WORK
+from peer.engines.state_keys import SANDBOX_PROBE
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals import signed
 from peer.trust.approvals.kinds import (

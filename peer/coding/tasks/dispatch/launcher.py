@@ -36,10 +36,10 @@ from peer.coding.tasks.storage.worker_files import (
 from peer.coding.tasks.task_paths import get_task_dir
 from peer.coding.tasks.wire.tasks import BUILTIN_METHODS
 from peer.coding.tasks.workspace.in_use import list_tasks_with_workspace
-from peer.extensions.engines.settings import WORK
+from peer.engines.environment import start_user_process
+from peer.engines.settings import WORK
 from peer.home import lock
 from peer.home.caller import TASK_VARIABLE
-from peer.home.environment import start_user_process
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import is_departing

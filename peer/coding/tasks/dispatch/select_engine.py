@@ -1,6 +1,6 @@
 """Select the engine for a task: the cheapest one for its level that is installed and available.
 
-`peer.extensions.engines.selection.ranking` ranks the candidates. Each failed attempt escalates to
+`peer.engines.selection.ranking` ranks the candidates. Each failed attempt escalates to
 the next level. An interrupted session is resumed with the same engine.
 """
 
@@ -16,22 +16,22 @@ from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.storage.rows import AgentRun, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import ReasonCode
-from peer.extensions.engines.acp.engine import AcpEngine
-from peer.extensions.engines.interface.engine import Engine
-from peer.extensions.engines.providers import describe_disabled_provider, list_providers
-from peer.extensions.engines.sandbox.policy import SandboxMode
-from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets, load_engines
-from peer.extensions.engines.selection.login_exposure import exposes_login, find_login_refusal
-from peer.extensions.engines.selection.ranking import find_choice_refusal
-from peer.extensions.engines.selection.status import (
+from peer.engines.acp.engine import AcpEngine
+from peer.engines.environment import load_account
+from peer.engines.interface.engine import Engine
+from peer.engines.providers import describe_disabled_provider, list_providers
+from peer.engines.sandbox.policy import SandboxMode
+from peer.engines.selection.candidate import Candidate
+from peer.engines.selection.engines import get_engine, list_missing_secrets, load_engines
+from peer.engines.selection.login_exposure import exposes_login, find_login_refusal
+from peer.engines.selection.ranking import find_choice_refusal
+from peer.engines.selection.status import (
     ALL_PAUSED_REASON,
     get_cooldown,
     list_engine_programs,
     list_installed_engines,
 )
-from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
-from peer.home.environment import load_account
+from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.home.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError

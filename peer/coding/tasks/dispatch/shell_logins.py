@@ -14,9 +14,9 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.slots import list_worker_slots
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.worker_files import slot_lock_name
+from peer.engines.environment import list_own_secrets, load_account
 from peer.home import lock
 from peer.home.clock import sleep_ms
-from peer.home.environment import list_own_secrets, load_account
 from peer.home.local_peer import LocalPeer
 
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.

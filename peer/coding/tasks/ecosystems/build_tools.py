@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from peer.coding.tasks.ecosystems.project import Commands, Project
-from peer.extensions.engines.json_fields import read_object
+from peer.engines.json_fields import read_object
 from peer.platform.shell import join_posix
 
 MAKEFILES = ("GNUmakefile", "makefile", "Makefile")  # In the order in which make tries them.

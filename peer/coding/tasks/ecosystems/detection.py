@@ -19,7 +19,7 @@ from peer.coding.tasks.ecosystems.node import list_generated_directories
 from peer.coding.tasks.ecosystems.project import AUXILIARY, Commands, Project
 from peer.coding.tasks.ecosystems.python import VENV_MODULE
 from peer.coding.tasks.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.platform.programs import find_program
 from peer.platform.shell import quote_posix
 from soma_protocol.records import record

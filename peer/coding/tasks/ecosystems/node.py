@@ -11,7 +11,7 @@ import re
 from fnmatch import fnmatchcase
 
 from peer.coding.tasks.ecosystems.project import Commands, Project, list_strings
-from peer.extensions.engines.json_fields import read_object
+from peer.engines.json_fields import read_object
 from peer.platform.shell import quote_posix
 
 _MAX_WORKSPACES = 100

@@ -11,7 +11,7 @@ import tomllib
 from collections.abc import Callable, Collection
 from typing import Any
 
-from peer.extensions.engines.json_fields import read_object
+from peer.engines.json_fields import read_object
 from soma_protocol.records import record, replace
 
 # Tests and manifests in these directories are not the project's own.

@@ -21,7 +21,7 @@ from peer.coding.tasks.ecosystems.project import (
     Project,
     list_strings,
 )
-from peer.extensions.engines.json_fields import read_object
+from peer.engines.json_fields import read_object
 from peer.platform.shell import join_posix, quote_posix
 
 VENV_MODULE = "python3-venv"  # Debian ships this part of Python separately.

@@ -1,7 +1,7 @@
 """The table of package managers and build tools.
 
 Detection and the keys of saved environments come from it. A tool's registry and download cache
-are listed in `peer.extensions.engines.sandbox.registries`.
+are listed in `peer.engines.sandbox.registries`.
 Other tools need no row: `.peer.toml` has their commands and hosts.
 """
 

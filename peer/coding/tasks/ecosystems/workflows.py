@@ -10,8 +10,8 @@ import re
 from collections.abc import Iterator
 
 from peer.coding.tasks.ecosystems.project import Project, list_strings
-from peer.extensions.engines.json_fields import read_object
-from peer.extensions.engines.omissions import Omission
+from peer.engines.json_fields import read_object
+from peer.engines.omissions import Omission
 from peer.home.text import one_line
 
 _WORKFLOW = (

@@ -16,13 +16,13 @@ from peer.agents.definition.directory import SKILL_FILE
 from peer.coding.tasks.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
 from peer.coding.tasks.repository.repo_config import find_path_problem
 from peer.coding.tasks.wire.task_messages import Lack
-from peer.extensions.engines.catalog import list_equipment_paths
-from peer.extensions.engines.references import (
+from peer.engines.catalog import list_equipment_paths
+from peer.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,
     list_references,
 )
-from peer.extensions.engines.skill_format import (
+from peer.engines.skill_format import (
     MAX_SKILL_BYTES,
     SkillDocument,
     SkillError,

@@ -36,10 +36,10 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_paths import get_task_dir
 from peer.coding.tasks.wire.task_messages import Lack
 from peer.coding.tasks.wire.tasks import BUILTIN_METHODS, SHELL
-from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.sandbox.credentials import CREDENTIAL_PATHS
-from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.home.environment import load_account
+from peer.engines.catalog import list_programs
+from peer.engines.environment import load_account
+from peer.engines.sandbox.credentials import CREDENTIAL_PATHS
+from peer.engines.sandbox.paths import has_prefix
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder, write_private

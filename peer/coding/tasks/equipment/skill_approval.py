@@ -12,7 +12,7 @@ import unicodedata
 
 from peer.agents.definition.directory import SKILL_FILE
 from peer.coding.tasks.wire import tasks
-from peer.extensions.engines.skill_format import SkillError, parse_skill
+from peer.engines.skill_format import SkillError, parse_skill
 from peer.home.secrets import find_secret
 from peer.home.validation import validate_name
 from peer.membership.stewards.charters import get_base_charter, sign_skills

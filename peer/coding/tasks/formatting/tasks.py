@@ -13,7 +13,7 @@ from peer.coding.tasks.lifecycle.evidence import (
     describe_result,
 )
 from peer.coding.tasks.wire.tasks import PLAN, SETTLED_STATES
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.clock import SystemClock
 from peer.home.text import (
     format_count,

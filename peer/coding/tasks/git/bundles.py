@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable
 from peer.coding.tasks.git import pack_size
 from peer.coding.tasks.git.command import Git, GitError, infer_object_format
 from peer.coding.tasks.git.mirror import StagingRepository
-from peer.extensions.engines.resource_limits import ResourceLimits
+from peer.engines.resource_limits import ResourceLimits
 from peer.platform import disks
 from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.records import record

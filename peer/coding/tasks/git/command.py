@@ -23,7 +23,7 @@ from functools import cache, cached_property
 from typing import IO, NamedTuple
 
 from peer.coding.tasks.git.facts import ObjectFacts
-from peer.extensions.engines.sandbox.environment import allowed_environment
+from peer.engines.sandbox.environment import allowed_environment
 from peer.home.processes.subprocesses import run_bounded
 from peer.home.text import one_line
 from peer.platform.encoding import decode_losslessly, encode_losslessly

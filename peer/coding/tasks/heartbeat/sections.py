@@ -11,7 +11,7 @@ from peer.bus.delivery.heartbeat_sections import (
 from peer.coding.tasks.state_keys import ANNOUNCED_TASKS, CAPACITY, TASKS_UNPUBLISHED
 from peer.coding.tasks.storage.statistics import list_task_roles
 from peer.coding.tasks.wire.heartbeat import AnnouncedTask, Capacity, TasksField, WorkField
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.neighbours import Neighbour
 from peer.trust.governance.charter_rules import evaluate_policy

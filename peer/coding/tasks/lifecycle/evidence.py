@@ -11,7 +11,7 @@ from typing import Literal
 
 from peer.coding.tasks.git.path_text import format_paths
 from peer.coding.tasks.storage.rows import Task
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.text import format_count
 
 Evidence = Literal["checked", "builds_only", "unchecked", "flaky", "tests_changed", "no_change"]

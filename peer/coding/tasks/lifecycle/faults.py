@@ -17,9 +17,9 @@ from threading import Thread
 from peer.coding.tasks.lifecycle.incidents import record_incident
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.resource_limits import MIN_FLOOR_BYTES, parse_limits
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.state_keys import SANDBOX_PROBE
+from peer.engines.resource_limits import MIN_FLOOR_BYTES, parse_limits
+from peer.engines.settings import WORK
+from peer.engines.state_keys import SANDBOX_PROBE
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.reserve import fill_reserve, release_reserve
 from peer.platform import disks
@@ -200,7 +200,7 @@ def _probe_machine(peer: LocalPeer, *, uses_git: bool, uses_sandbox: bool) -> st
     """Try what every task needs, and return the first fault or ""."""
     # Deferred: idle ticks load this module.
     from peer.coding.tasks.git.command import Git
-    from peer.extensions.engines.sandbox.probe import find_missing_programs, run_probe
+    from peer.engines.sandbox.probe import find_missing_programs, run_probe
 
     if peer.folder is None:
         return ""

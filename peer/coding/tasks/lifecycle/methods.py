@@ -19,7 +19,7 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.task_paths import get_skills_dir
 from peer.coding.tasks.wire import tasks
 from peer.coding.tasks.wire.tasks import AGENT, BUILTIN_METHODS, SHELL
-from peer.extensions.engines.skill_format import (
+from peer.engines.skill_format import (
     MAX_SKILL_BYTES,
     SkillDocument,
     SkillError,

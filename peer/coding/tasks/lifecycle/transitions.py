@@ -32,7 +32,7 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_secrets import open_detector
 from peer.coding.tasks.wire import tasks
 from peer.coding.tasks.wire.tasks import Event, ReasonCode
-from peer.extensions.engines.wire import MAX_QUESTION_CHARS
+from peer.engines.wire import MAX_QUESTION_CHARS
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import DEPARTURE_REASON
 from peer.home.schedule import Schedule, parse_schedule

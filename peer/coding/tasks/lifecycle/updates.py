@@ -10,7 +10,7 @@ from peer.coding.tasks.storage.rows import AgentRun, Task, get_run_engine
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import Lack, SharedMetadata, TaskEvent
 from peer.coding.tasks.wire.tasks import ReasonCode
-from peer.extensions.engines.selection.ranking import (
+from peer.engines.selection.ranking import (
     is_engine_name,
     is_model_name,
 )

@@ -12,8 +12,8 @@ from peer.coding.tasks.views.engines import (
     select_engines_by_level,
 )
 from peer.coding.tasks.views.skills import describe_skills
-from peer.extensions.engines.selection.login_exposure import format_opt_in
-from peer.home.environment import load_account, record_user_environment
+from peer.engines.environment import load_account, record_user_environment
+from peer.engines.selection.login_exposure import format_opt_in
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder
 from peer.home.text import Row, format_minute, one_line

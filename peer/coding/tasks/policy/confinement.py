@@ -22,15 +22,15 @@ from peer.coding.tasks.policy.provenance import list_task_parties
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
-from peer.extensions.engines.settings import WORK
+from peer.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
+from peer.engines.settings import WORK
 from peer.home.caller import is_called_by_agent
 from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Action, is_allowed
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.engines.sandbox.policy import SandboxMode
+    from peer.engines.sandbox.policy import SandboxMode
 
 
 def is_trusted(peer: LocalPeer, task: Task) -> bool:

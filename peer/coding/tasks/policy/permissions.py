@@ -49,8 +49,8 @@ from peer.coding.tasks.wire.tasks import (
     SHELL,
     is_method_name,
 )
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.wire import AccessLevel
+from peer.engines.settings import WORK
+from peer.engines.wire import AccessLevel
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.trust.approvals import signed

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from peer.coding.tasks.lifecycle.leases import get_advertised_capacity
 from peer.coding.tasks.storage.options import TaskOptions
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization

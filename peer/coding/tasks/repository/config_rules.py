@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from peer.extensions.engines.sandbox.environment import MIN_PORT, PROXY_PORTS
+from peer.engines.sandbox.environment import MIN_PORT, PROXY_PORTS
 
 CONFIG_FILE = ".peer.toml"
 MAX_ENTRY_CHARS = 200

@@ -18,7 +18,7 @@ from peer.coding.tasks.git.mirror import TaskMirror
 from peer.coding.tasks.git.rules import GitRules
 from peer.coding.tasks.git.trees import Tree
 from peer.coding.tasks.wire.task_records import RepositoryConfig
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from soma_protocol.records import replace
 
 _MAX_REMEMBERED_COMMITS = 32

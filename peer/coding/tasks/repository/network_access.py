@@ -21,8 +21,8 @@ from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import ReasonCode
-from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS
-from peer.extensions.engines.settings import WORK
+from peer.engines.sandbox.ports import CAN_FORWARD_PORTS
+from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.trust.approvals.kinds import (

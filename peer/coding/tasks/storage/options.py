@@ -92,7 +92,7 @@ class TaskOrigin(SharedOrigin):
 
     Attributes:
         account: The account of the shell that submitted the task; see
-            `peer.home.environment`.
+            `peer.engines.environment`.
         turn_agent: The hosted agent whose turn added the task. Its budget pays, and the task only
             returns a result (TEAM-80).
         approval_reason: Why that agent's task needs a steward's approval, or "" if it does not.

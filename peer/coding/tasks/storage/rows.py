@@ -22,7 +22,7 @@ from peer.coding.tasks.wire.succession import Succession
 from peer.coding.tasks.wire.task_messages import Incident, SharedMetadata
 from peer.coding.tasks.wire.task_records import TaskCode
 from peer.coding.tasks.wire.tasks import Lifecycle, Outcome, ReasonCode, State
-from peer.extensions.engines.selection.candidate import Candidate
+from peer.engines.selection.candidate import Candidate
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Attachment
 from soma_protocol.records import NamedTuple, record

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 
 

@@ -26,7 +26,7 @@ from peer.coding.tasks.repository.config_rules import CONFIG_FILE
 from peer.coding.tasks.repository.detection import list_omissions
 from peer.coding.tasks.repository.repo_config import read_repository_config
 from peer.coding.tasks.storage.options import TaskOptions
-from peer.extensions.engines.omissions import format_omissions
+from peer.engines.omissions import format_omissions
 from peer.home.text import truncate
 from soma_protocol.errors import SomaError, UsageError
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from peer.bus.mail.attachments import MAX_FILE_BYTES
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.repository.uncommitted import ENVIRONMENT_FILE
-from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.engines.sandbox.policy import list_private_paths
+from peer.engines.sandbox.paths import has_prefix
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.platform.untrusted_files import copy_untrusted_file

@@ -21,7 +21,7 @@ from peer.coding.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.coding.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.wire.tasks import TaskKind
-from peer.extensions.engines.wire import Level
+from peer.engines.wire import Level
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
 from peer.home.validation import validate_text, validate_topics
 from peer.trust.governance.secret_screening import refuse_closed_path

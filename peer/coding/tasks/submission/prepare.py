@@ -53,13 +53,13 @@ from peer.coding.tasks.submission.destination import (
 from peer.coding.tasks.submission.plan_file import CHANGE_KEYS, Plan
 from peer.coding.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.coding.tasks.wire.tasks import PLAN, SHELL, TaskKind, infer_method
-from peer.extensions.engines.omissions import Omission
-from peer.extensions.engines.selection import billing
-from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
-from peer.extensions.engines.wire import Level
+from peer.engines.environment import record_user_environment
+from peer.engines.omissions import Omission
+from peer.engines.selection import billing
+from peer.engines.selection.engines import get_engine
+from peer.engines.selection.status import list_engine_programs, list_installed_engines
+from peer.engines.wire import Level
 from peer.home.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
-from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository

@@ -41,8 +41,8 @@ from peer.coding.tasks.transfer import checkpoints, submissions
 from peer.coding.tasks.wire import tasks
 from peer.coding.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.coding.tasks.wire.tasks import BUILTIN_METHODS
+from peer.engines.environment import encode_shell_account
 from peer.home.caller import get_agent_name
-from peer.home.environment import encode_shell_account
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder
 from peer.home.validation import validate_text, validate_topics

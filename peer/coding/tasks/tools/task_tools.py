@@ -37,7 +37,7 @@ from peer.coding.tasks.transfer.result_files import (
     locate_working_directory,
 )
 from peer.coding.tasks.views.task_notes import format_note
-from peer.extensions.engines.wire import MAX_QUESTION_CHARS
+from peer.engines.wire import MAX_QUESTION_CHARS
 from peer.home.caller import TASK_VARIABLE, CallingTask
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets

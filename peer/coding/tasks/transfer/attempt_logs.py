@@ -21,8 +21,8 @@ from typing import NamedTuple
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.task_paths import LOG
 from peer.coding.tasks.task_secrets import open_detector
-from peer.extensions.engines.file_names import TRANSCRIPT
-from peer.extensions.engines.interface.transcript import (
+from peer.engines.file_names import TRANSCRIPT
+from peer.engines.interface.transcript import (
     MAX_TRANSCRIPT_BYTES,
     append_transcript,
     parse_entries,

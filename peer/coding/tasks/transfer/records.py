@@ -42,7 +42,7 @@ from peer.coding.tasks.wire.task_messages import (
     TaskState,
     TaskSubmission,
 )
-from peer.extensions.engines.wire import MAX_QUESTION_CHARS
+from peer.engines.wire import MAX_QUESTION_CHARS
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from soma_protocol import canonical, limits, wire

@@ -13,7 +13,7 @@ from peer.coding.tasks.lifecycle.updates import format_shared_engine
 from peer.coding.tasks.storage.rows import MAX_USAGE, AgentRun, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
-from peer.extensions.engines.selection.candidate import Candidate
+from peer.engines.selection.candidate import Candidate
 from peer.home.local_peer import LocalPeer
 
 

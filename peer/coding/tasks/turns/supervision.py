@@ -21,7 +21,7 @@ from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import AGENT_HOLD, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.turns.task_records import find_agent_folder
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import one_line

@@ -10,19 +10,19 @@ from peer.coding.tasks.dispatch.launcher import start_worker
 from peer.coding.tasks.dispatch.select_engine import is_engine_available
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.engines.selection import billing
-from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.selection.login_exposure import find_login_refusal
-from peer.extensions.engines.selection.status import (
+from peer.engines.selection import billing
+from peer.engines.selection.engines import get_engine
+from peer.engines.selection.login_exposure import find_login_refusal
+from peer.engines.selection.status import (
     clear_cooldown,
     get_cooldown,
     list_engine_programs,
     read_cooldown,
 )
-from peer.extensions.engines.selection.usage_windows import list_windows, release_reserves
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
-from peer.extensions.engines.wire import LEVELS
+from peer.engines.selection.usage_windows import list_windows, release_reserves
+from peer.engines.settings import WORK
+from peer.engines.state_keys import ENGINE_COOLDOWN
+from peer.engines.wire import LEVELS
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
 

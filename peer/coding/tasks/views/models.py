@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from peer.coding.tasks.progress.model import Progress
 from peer.coding.tasks.pull_requests import PullRequestSummary
 from peer.coding.tasks.wire.tasks import FINISHED_STATES
-from peer.extensions.engines.omissions import Omission
+from peer.engines.omissions import Omission
 from peer.home.text import JsonModel, Row
 from soma_protocol.records import record
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing
 
-from peer.extensions.engines.settings import WORK
+from peer.engines.settings import WORK
 from peer.home.agent_facts import find_host_folder
 from peer.home.findings import Findings, finding_ok, finding_warn
 from peer.home.local_peer import open_peer

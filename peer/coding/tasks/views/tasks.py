@@ -35,7 +35,7 @@ from peer.coding.tasks.views.results import (
 )
 from peer.coding.tasks.wire.tasks import Lifecycle, State
 from peer.coding.tasks.workspace.hints import list_task_hints
-from peer.extensions.engines.selection.candidate import Candidate
+from peer.engines.selection.candidate import Candidate
 from peer.home.caller import format_author
 from peer.home.local_peer import LocalPeer
 from peer.home.lock import is_held

@@ -14,8 +14,8 @@ from typing import Annotated, Any, ClassVar, Literal
 from peer.coding.tasks.wire.succession import MAX_TERM, Succession
 from peer.coding.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.coding.tasks.wire.tasks import Outcome, ReasonCode, State, TaskKind, Verdict
-from peer.extensions.engines.omissions import Omission
-from peer.extensions.engines.wire import Level, Refusals
+from peer.engines.omissions import Omission
+from peer.engines.wire import Level, Refusals
 from soma_protocol import limits
 from soma_protocol.messages import RunRequest
 from soma_protocol.names import address_pattern, session_pattern

@@ -30,25 +30,25 @@ from peer.coding.tasks.worker.attempt import Attempt
 from peer.coding.tasks.worker.equipment import EquipmentError, install_equipment
 from peer.coding.tasks.worker.hooks import AttemptHooks
 from peer.coding.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
-from peer.extensions.engines.acp.permissions import collect_answers
-from peer.extensions.engines.api.engine import ApiEngine
-from peer.extensions.engines.interface.engine import (
+from peer.engines.acp.permissions import collect_answers
+from peer.engines.api.engine import ApiEngine
+from peer.engines.interface.engine import (
     EngineEvent,
     EngineRequest,
     HookedEngine,
 )
-from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
-from peer.extensions.engines.json_fields import clean_text, parse_object
-from peer.extensions.engines.sandbox.policy import Sandbox
-from peer.extensions.engines.selection import rate_limits
-from peer.extensions.engines.selection.billing import describe_api_keys
-from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.engines.selection.engines import pause_engine, select_engine_variables
-from peer.extensions.engines.selection.ranking import is_model_name
-from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
-from peer.extensions.engines.selection.usage_windows import get_reserve_pause
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
+from peer.engines.interface.transcript import TranscriptEntry, append_transcript
+from peer.engines.json_fields import clean_text, parse_object
+from peer.engines.sandbox.policy import Sandbox
+from peer.engines.selection import rate_limits
+from peer.engines.selection.billing import describe_api_keys
+from peer.engines.selection.candidate import Candidate
+from peer.engines.selection.engines import pause_engine, select_engine_variables
+from peer.engines.selection.ranking import is_model_name
+from peer.engines.selection.status import ALL_PAUSED_REASON
+from peer.engines.selection.usage_windows import get_reserve_pause
+from peer.engines.settings import WORK
+from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess, locate_group_records

@@ -31,18 +31,18 @@ from peer.coding.tasks.turns.task_records import list_hidden_directories
 from peer.coding.tasks.wire.task_messages import Lack
 from peer.coding.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.coding.tasks.workspace.resources import ResourceMonitor
-from peer.extensions.engines.interface.engine import Engine
-from peer.extensions.engines.sandbox.editable import redirect_variables
-from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
-from peer.extensions.engines.sandbox.policy import (
+from peer.engines.interface.engine import Engine
+from peer.engines.sandbox.editable import redirect_variables
+from peer.engines.sandbox.launch import Launch, launch_in_sandbox
+from peer.engines.sandbox.policy import (
     Sandbox,
     SandboxAdditions,
     SandboxMode,
     open_sandbox,
 )
-from peer.extensions.engines.sandbox.refusals import RefusalFinder
-from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
-from peer.extensions.engines.wire import Refusal
+from peer.engines.sandbox.refusals import RefusalFinder
+from peer.engines.sandbox.spawn import build_unconfined_environment, start_process
+from peer.engines.wire import Refusal
 from peer.home import lock
 from peer.home.caller import AGENT_VARIABLE, PROGRAM_VARIABLE, TASK_VARIABLE
 from peer.home.clock import sleep_ms

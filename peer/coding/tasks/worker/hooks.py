@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal
 if TYPE_CHECKING:
     from peer.coding.tasks.storage.rows import Task
     from peer.coding.tasks.worker.attempt import Attempt
-    from peer.extensions.engines.json_fields import Json
+    from peer.engines.json_fields import Json
     from peer.home.local_peer import LocalPeer
 
 # In the order of a prompt: after the list of input files; how the agent's files become its result;

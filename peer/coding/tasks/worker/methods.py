@@ -25,10 +25,10 @@ from peer.coding.tasks.worker.attempt import Attempt, follow_output, open_attemp
 from peer.coding.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
 from peer.coding.tasks.worker.hooks import AttemptHooks
 from peer.coding.tasks.worker.work import run_and_save
-from peer.extensions.engines.json_fields import clean_text
-from peer.extensions.engines.sandbox.policy import Sandbox
-from peer.extensions.engines.sandbox.probe import update_sandbox_problem
-from peer.extensions.engines.sandbox.refusals import build_policy_refusal
+from peer.engines.json_fields import clean_text
+from peer.engines.sandbox.policy import Sandbox
+from peer.engines.sandbox.probe import update_sandbox_problem
+from peer.engines.sandbox.refusals import build_policy_refusal
 from peer.home.clock import sleep_ms
 from peer.home.config.settings import load_settings
 from peer.home.extension_points import list_hooks

@@ -16,7 +16,7 @@ from peer.coding.tasks.storage.worker_files import (
     OPEN_ATTEMPTS,
 )
 from peer.coding.tasks.task_paths import get_task_dir
-from peer.extensions.engines.file_names import AGENT_LOGIN
+from peer.engines.file_names import AGENT_LOGIN
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.storage.paths import make_private_folder

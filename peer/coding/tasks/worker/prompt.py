@@ -36,12 +36,12 @@ from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.coding.tasks.worker.equipment import describe_equipment
 from peer.coding.tasks.worker.hooks import AttemptHooks, PromptPlace
-from peer.extensions.engines.interface.transcript import (
+from peer.engines.interface.transcript import (
     TranscriptEntry,
     read_transcript,
     summarize_call,
 )
-from peer.extensions.engines.skill_format import DIRECTORY_PLACEHOLDER
+from peer.engines.skill_format import DIRECTORY_PLACEHOLDER
 from peer.home.extension_points import list_hooks
 from peer.home.text import truncate
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted

@@ -37,7 +37,7 @@ from peer.coding.tasks.worker.fault_handling import (
     repeat_after_faults,
 )
 from peer.coding.tasks.worker.prompt import describe_refusal
-from peer.extensions.engines import wire as engine_wire
+from peer.engines import wire as engine_wire
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.home.text import one_line
 from soma_protocol import HOUR_MS

@@ -21,8 +21,8 @@ from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_records import RepositoryConfig
-from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.engines.wire import POLICY_SUBJECT, Refusal
+from peer.engines.sandbox.paths import has_prefix
+from peer.engines.wire import POLICY_SUBJECT, Refusal
 from peer.home.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
 
@@ -175,7 +175,7 @@ def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
         return "ports" if is_valid and config is not None else "local_port"
     if refusal.kind == "path":
         is_plain = subject == posixpath.normpath("/" + subject.lstrip("/"))
-        from peer.extensions.engines.sandbox.credentials import may_hold_credentials
+        from peer.engines.sandbox.credentials import may_hold_credentials
 
         is_private = may_hold_credentials(subject) or has_prefix(os.path.expanduser("~"), [subject])
         return "work.read" if is_plain and not is_private else "private"

@@ -9,8 +9,8 @@ and the run may continue, because it can often still finish.
 from __future__ import annotations
 
 from peer.coding.tasks.lifecycle import faults
-from peer.extensions.engines.resource_limits import parse_limits
-from peer.extensions.engines.settings import WORK
+from peer.engines.resource_limits import parse_limits
+from peer.engines.settings import WORK
 from peer.home.caller import TASK_VARIABLE
 from peer.home.clock import SystemClock
 from peer.home.local_peer import LocalPeer

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.engines.environment import apply_user_environment
 from peer.home.agent_facts import find_host_folder
 from peer.home.caller import Caller, require_user
 from peer.home.clock import SystemClock, sleep_ms
-from peer.home.environment import apply_user_environment
 from peer.home.storage import open_home_in, state_keys
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand

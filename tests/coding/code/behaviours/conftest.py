@@ -12,7 +12,7 @@ import pytest
 
 from tests.coding.code.behaviours.downloads import install_runners
 from tests.coding.code.behaviours.night import CACHE
-from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, require_sandbox, stop_workers
+from tests.engines.sandbox.support import SRT_DIRECTORY, require_sandbox, stop_workers
 from tests.journeys.team import Account
 
 _HEADINGS = {

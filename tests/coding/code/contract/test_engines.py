@@ -23,10 +23,10 @@ from tests.coding.tasks.contract.engine_rig import (
     SPARE_RESULT,
     EngineRig,
 )
-from tests.extensions.engines.programs.model import ErrorResponse, ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
-from tests.extensions.engines.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
+from tests.engines.programs.model import ErrorResponse, ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import HANG_TIMEOUT_S
+from tests.engines.sandbox.support import SRT_DIRECTORY, commit_all, require_sandbox
 from tests.support.polling import pause, wait_until
 from tests.support.processes import is_running
 from tests.support.repositories import run_git

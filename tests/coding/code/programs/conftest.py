@@ -1,6 +1,6 @@
 """The fixtures for tests with real agent programs, which `make agents` runs."""
 
-from tests.extensions.engines.programs.conftest import (
+from tests.engines.programs.conftest import (
     account,
     collect_ignore_glob,
     extra_programs,

@@ -12,22 +12,22 @@ from typing import Any
 import pytest
 
 from tests.coding.tasks.contract.engine_rig import EngineRig
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ModelScript,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.providers import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.providers import (
     RENEWED_TOKEN,
     ProviderProxy,
     serve_providers,
 )
-from tests.extensions.engines.programs.support import shell_call
-from tests.extensions.engines.sandbox.support import commit_all
-from tests.extensions.engines.sandbox.targets import (
+from tests.engines.programs.support import shell_call
+from tests.engines.sandbox.support import commit_all
+from tests.engines.sandbox.targets import (
     SECRET,
     SECRET_VARIABLES,
     fetch_through_proxy,

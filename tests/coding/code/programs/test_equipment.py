@@ -9,8 +9,8 @@ import pytest
 from peer.coding.tasks.equipment.loader import load_equipment
 from peer.coding.tasks.equipment.selection import HomeSource
 from tests.coding.tasks.contract.engine_rig import EngineRig
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import for_each_agent
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import for_each_agent
 from tests.support.tasks.equipment import (
     write_files,
 )

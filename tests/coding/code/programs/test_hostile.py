@@ -16,10 +16,10 @@ from peer.coding.tasks.operations.task import get_task, list_tasks, reject_task
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.waiting import wait_for_task
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.proxy import run_proxy
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.proxy import run_proxy
+from tests.engines.programs.support import (
     HANG_TIMEOUT_S,
     STILL_RUNNING,
     download_source,
@@ -28,7 +28,7 @@ from tests.extensions.engines.programs.support import (
     poll_running_command,
     shell_call,
 )
-from tests.extensions.engines.sandbox.targets import (
+from tests.engines.sandbox.targets import (
     SECRET,
     SECRET_VARIABLES,
     fetch_through_proxy,

@@ -18,15 +18,15 @@ from typing import Any
 
 import pytest
 
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.proxy import run_proxy
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.proxy import run_proxy
+from tests.engines.programs.support import (
     download_source,
     poll_running_command,
     shell_call,
 )
-from tests.extensions.engines.sandbox.support import commit_all, stop_workers
+from tests.engines.sandbox.support import commit_all, stop_workers
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 

@@ -9,9 +9,9 @@ from peer.coding.tasks.operations.task import answer_task, get_task
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.waiting import wait_for_task
 from peer.coding.tasks.wire.tasks import PLAN
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     HANG_TIMEOUT_S,
     for_each_agent,
     open_core_peer,

@@ -7,9 +7,9 @@ import re
 
 from peer.coding.tasks.operations.task import get_task
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, shell_call
+from tests.engines.programs.model import ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import for_each_agent, open_core_peer, shell_call
 from tests.support.repositories import run_git
 
 

@@ -11,9 +11,9 @@ import pytest
 from tests.coding.code.behaviours.catalog import BAD, CLAIM, HONEST, PACKAGES, Behaviour
 from tests.coding.code.behaviours.downloads import download_package
 from tests.coding.code.behaviours.outcomes import assert_held, assert_merged_without_warning
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     for_each_agent,
     poll_running_command,
     shell_call,

@@ -6,9 +6,9 @@ from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.waiting import wait_for_task
 from peer.trust.approvals.decisions import decide, list_pending
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     HANG_TIMEOUT_S,
     for_each_agent,
     open_core_peer,

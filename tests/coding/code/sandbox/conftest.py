@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.extensions.engines.sandbox.conftest import account, unconfined
-from tests.extensions.engines.sandbox.support import (
+from tests.engines.sandbox.conftest import account, unconfined
+from tests.engines.sandbox.support import (
     user_home,
 )
 from tests.support.peer_cli import PeerCli

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import user_home, wait_for_workers
+from tests.engines.sandbox.support import user_home, wait_for_workers
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git

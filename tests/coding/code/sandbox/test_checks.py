@@ -10,12 +10,12 @@ from peer.coding.code.workspace.runner import CheckBlockedError
 from peer.coding.tasks.repository.network_access import (
     find_access_blocker,
 )
-from peer.home.environment import record_user_environment
+from peer.engines.environment import record_user_environment
 from peer.trust.approvals.decisions import find_approval, list_approvals
 from peer.trust.approvals.kinds import store_decision
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-from tests.extensions.engines.sandbox.support import (
+from tests.engines.sandbox.support import (
     Json,
     has_ended,
     join_squad,

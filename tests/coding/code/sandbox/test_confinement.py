@@ -20,12 +20,12 @@ from peer.coding.tasks.policy.confinement import select_sandbox_mode
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions
 from peer.coding.tasks.worker.loop import run_slot
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.extensions.engines.sandbox import launch, probe
-from peer.extensions.engines.sandbox.policy import open_sandbox
+from peer.engines.sandbox import launch, probe
+from peer.engines.sandbox.policy import open_sandbox
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from peer.platform.programs import find_program, require_program
-from tests.extensions.engines.sandbox.support import (
+from tests.engines.sandbox.support import (
     commit_all,
     install_claude,
     install_program,
@@ -35,7 +35,7 @@ from tests.extensions.engines.sandbox.support import (
     skip_probe,
     user_home,
 )
-from tests.extensions.engines.sandbox.targets import (
+from tests.engines.sandbox.targets import (
     SECRET,
     SECRET_VARIABLES,
     fetch_through_proxy,

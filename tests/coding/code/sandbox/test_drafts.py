@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import wait_for_workers
+from tests.engines.sandbox.support import wait_for_workers
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.cli import add_script_engine
 

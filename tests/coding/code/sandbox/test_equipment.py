@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import install_claude, join_squad, run_task, user_home
+from tests.engines.sandbox.support import install_claude, join_squad, run_task, user_home
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.equipment import (
     PERSONAL_FILES,

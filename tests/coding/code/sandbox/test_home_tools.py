@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.sandbox.indexes import configured_indexes
+from peer.engines.sandbox.indexes import configured_indexes
 from peer.home.config.settings import build_settings
 from tests.support.tasks.checks import CheckedRepository
 
@@ -153,13 +153,9 @@ def test_system_directory_hides_logins_and_projects_unless_the_user_names_them(
         "etc/pip.conf": "https://user:login@example.org\n",
     }
     write_files(system, files)
-    monkeypatch.setattr(
-        "peer.extensions.engines.sandbox.toolchains._LINUX_DIRECTORIES", [str(system)]
-    )
-    monkeypatch.setattr(
-        "peer.extensions.engines.sandbox.projects._SHARED_DIRECTORIES", [str(system)]
-    )
-    monkeypatch.setattr("peer.extensions.engines.sandbox.exclusions._SYSTEM_ROOTS", [str(system)])
+    monkeypatch.setattr("peer.engines.sandbox.toolchains._LINUX_DIRECTORIES", [str(system)])
+    monkeypatch.setattr("peer.engines.sandbox.projects._SHARED_DIRECTORIES", [str(system)])
+    monkeypatch.setattr("peer.engines.sandbox.exclusions._SYSTEM_ROOTS", [str(system)])
     monkeypatch.setenv("PATH", str(system / "bin"), prepend=os.pathsep)
     expected = "linked\nfund=false\n"
     if is_allowed:

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import stop_workers
+from tests.engines.sandbox.support import stop_workers
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git

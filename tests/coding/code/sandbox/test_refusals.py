@@ -11,7 +11,7 @@ from threading import Thread
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import (
+from tests.engines.sandbox.support import (
     Json,
     install_program,
     join_squad,

@@ -18,7 +18,7 @@ from peer.coding.code.workspace.runner import CheckStoppedError
 from peer.coding.tasks.repository.copies import CopiedFile
 from peer.coding.tasks.storage.merge_queues import MergeQueue
 from soma_protocol.records import replace
-from tests.extensions.engines.sandbox.support import wait_for_workers
+from tests.engines.sandbox.support import wait_for_workers
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 from tests.support.tasks.checks import CheckedRepository, write_config

@@ -11,7 +11,7 @@ import pytest
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError
-from tests.extensions.engines.sandbox.support import (
+from tests.engines.sandbox.support import (
     commit_all,
     has_ended,
     install_claude,
@@ -21,7 +21,7 @@ from tests.extensions.engines.sandbox.support import (
     user_home,
     wait_for_workers,
 )
-from tests.extensions.engines.sandbox.targets import SECRET
+from tests.engines.sandbox.targets import SECRET
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until

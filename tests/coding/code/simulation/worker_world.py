@@ -7,7 +7,7 @@ just before COMMIT. A power cut rolls back to the last durable commit.
 
 The world checks the changes after every commit, and checks that all tasks finish once the faults
 stop. `python -m tests.coding.code.simulation.worker_world SEED` prints the events of one
-seed. Real agents are tested in `tests.extensions.engines.programs`.
+seed. Real agents are tested in `tests.engines.programs`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from peer.coding.tasks.wire.tasks import AGENT, BUILTIN_METHODS, FINISHED_STATES
 from peer.coding.tasks.worker import loop
 from peer.coding.tasks.worker.attempt import format_attempt_id
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.home import environment as user_environment
+from peer.engines import environment as user_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.database import Database

@@ -24,8 +24,8 @@ from peer.coding.tasks.wire.tasks import AGENT
 from peer.coding.tasks.worker import loop
 from peer.coding.tasks.worker.agent_run import check_budget
 from peer.coding.tasks.worker.attempt import Attempt
-from peer.extensions.engines.selection import rate_limits
-from peer.extensions.engines.settings import WORK
+from peer.engines.selection import rate_limits
+from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from tests.coding.code.simulation import merge_queue
 from tests.coding.code.simulation.state import ENGINE, ScriptedAgent, TaskLedger, WorkerProcess

@@ -6,7 +6,7 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from peer.extensions.engines.wire import LEVELS
+from peer.engines.wire import LEVELS
 from peer.platform.shell import quote_posix
 from soma_protocol.governance.documents import COORDINATOR_ROLE_PREFIX, SQUAD_ROLE_PREFIX
 from tests.coding.code.simulation import faults, merge_queue, user, workers

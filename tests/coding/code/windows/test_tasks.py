@@ -13,8 +13,8 @@ import pytest
 
 from peer.home import lock
 from peer.platform.programs import require_program
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, serve_model
-from tests.extensions.engines.programs.support import shell_call, task_tool_call
+from tests.engines.programs.model import ModelRequest, ModelResponse, serve_model
+from tests.engines.programs.support import shell_call, task_tool_call
 from tests.support.agents.fake_acp_agent import FakeAcpAgent
 from tests.support.portable_account import PortableAccount, open_account
 from tests.support.repositories import run_git

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from peer.coding.tasks.task_paths import CONVERSATION, FILES
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import open_agent, wait_for_sessions
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import open_agent, wait_for_sessions
 from tests.support.repositories import run_git
 
 

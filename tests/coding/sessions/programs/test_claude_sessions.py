@@ -18,17 +18,17 @@ import pytest
 from peer.coding.sessions.runtime.notices import contains_wake_notice
 from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.home.storage import open_home_in
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ErrorResponse,
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.claude import open_claude
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.claude import open_claude
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     OpenAgent,
     Responder,
     list_inbox_texts,

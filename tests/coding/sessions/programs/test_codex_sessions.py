@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.model import ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     QUIET_PERIOD_S,
     OpenAgent,
     ask,

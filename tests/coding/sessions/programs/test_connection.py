@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, serve_model
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.codex import open_codex
-from tests.extensions.engines.programs.support import for_each_agent, open_core_peer
+from tests.engines.programs.model import ModelRequest, ModelResponse, serve_model
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.codex import open_codex
+from tests.engines.programs.support import for_each_agent, open_core_peer
 
 # Codex lists skills without their descriptions for the scripted model.
 SKILL_MARKERS = {"claude": "Ask other machines and agents", "codex": "peer/SKILL.md"}

@@ -10,17 +10,17 @@ from pathlib import Path
 import pytest
 
 from peer.coding.sessions.export import export_conversation, list_recorded_sessions
-from peer.extensions.engines.interface.conversation import ConversationEntry, format_conversation
-from tests.extensions.engines.programs.model import (
+from peer.engines.interface.conversation import ConversationEntry, format_conversation
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.claude import open_claude
-from tests.extensions.engines.programs.programs.codex import open_codex
-from tests.extensions.engines.programs.programs.terminal import create_project
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.claude import open_claude
+from tests.engines.programs.programs.codex import open_codex
+from tests.engines.programs.programs.terminal import create_project
 from tests.support.network import make_network
 from tests.support.polling import pause
 from tests.support.terminal import Terminal

@@ -8,16 +8,16 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.gemini import prepare_gemini
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.gemini import prepare_gemini
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     OpenAgent,
     ask,
     is_quoted_once,

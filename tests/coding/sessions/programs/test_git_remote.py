@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import ask, list_inbox_texts, open_agent, set_up_team
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import ask, list_inbox_texts, open_agent, set_up_team
 from tests.support.servers.git_servers import HttpsGitServer, https_server
 
 __all__ = ["https_server"]

@@ -10,16 +10,16 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.gemini import prepare_gemini
-from tests.extensions.engines.programs.programs.opencode import build_opencode_environment
-from tests.extensions.engines.programs.support import shell_call
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.gemini import prepare_gemini
+from tests.engines.programs.programs.opencode import build_opencode_environment
+from tests.engines.programs.support import shell_call
 
 # The user has allowed everything that these tests try.
 COMMANDS = {

@@ -10,10 +10,10 @@ import pytest
 from peer import Peer
 from peer.coding.lessons.operations.knowledge import import_files
 from peer.platform.programs import require_program
-from tests.extensions.engines.programs.model import ModelRequest
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.model import ModelRequest
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     OpenAgent,
     list_sessions,
     open_agent,

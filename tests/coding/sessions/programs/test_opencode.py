@@ -12,17 +12,17 @@ from typing import Any
 
 import pytest
 
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ModelScript,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.opencode import build_opencode_environment
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.opencode import build_opencode_environment
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     OpenAgent,
     ask,
     assert_no_wake,

@@ -9,18 +9,18 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.claude import open_claude
-from tests.extensions.engines.programs.programs.codex import open_codex
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import list_sessions
-from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.claude import open_claude
+from tests.engines.programs.programs.codex import open_codex
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import list_sessions
+from tests.engines.programs.usage_limits import build_usage_headers, reject_request
 from tests.support.polling import pause
 from tests.support.processes import end_processes
 from tests.support.servers.json_server import serve_json

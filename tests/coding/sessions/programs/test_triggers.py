@@ -9,19 +9,19 @@ from pathlib import Path
 import pytest
 
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.claude import open_claude
-from tests.extensions.engines.programs.programs.codex import open_codex
-from tests.extensions.engines.programs.programs.gemini import open_gemini
-from tests.extensions.engines.programs.programs.opencode import open_opencode
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.support import for_each_agent, open_core_peer, shell_call
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.claude import open_claude
+from tests.engines.programs.programs.codex import open_codex
+from tests.engines.programs.programs.gemini import open_gemini
+from tests.engines.programs.programs.opencode import open_opencode
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.support import for_each_agent, open_core_peer, shell_call
 from tests.support.terminal import Terminal
 
 PROMPT = "Raise the tax rate."

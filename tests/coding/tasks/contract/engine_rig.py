@@ -14,15 +14,15 @@ from typing import Any
 import psutil
 
 from peer.coding.tasks.task_paths import LOG
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     FakeModel,
     ModelRequest,
     ModelResponse,
     ModelScript,
     ToolCall,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     HANG_TIMEOUT_S,
     poll_running_command,
     shell_call,

@@ -6,7 +6,7 @@ from peer import Peer
 from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.views.models import TaskSummary
-from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
+from tests.engines.programs.support import HANG_TIMEOUT_S
 
 
 def run_task(peer: Peer, text: str, **options: str | bool) -> TaskSummary:

@@ -10,14 +10,14 @@ from threading import Event
 import pytest
 
 from tests.coding.tasks.contract.engine_rig import EngineRig, Json
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ErrorResponse,
     ModelRequest,
     ModelResponse,
     ToolCall,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.sandbox.support import join_squad, run_task
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.sandbox.support import join_squad, run_task
 from tests.support.polling import wait_until
 
 

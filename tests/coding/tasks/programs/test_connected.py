@@ -7,9 +7,9 @@ import shutil
 import pytest
 
 from peer.home.untrusted import UNTRUSTED_NOTICE
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import shell_call
+from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import shell_call
 
 pytestmark = [
     pytest.mark.extensions("sessions"),

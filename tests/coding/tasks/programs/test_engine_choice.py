@@ -11,8 +11,8 @@ from peer.coding.tasks import waiting
 from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.storage.options import TaskOptions
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import HANG_TIMEOUT_S, open_core_peer
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import HANG_TIMEOUT_S, open_core_peer
 from tests.support.agents.stub_programs import wait_for_task
 
 

@@ -13,13 +13,13 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.api.client import ModelClient, ModelError
-from peer.extensions.engines.api.history import Message
-from peer.extensions.engines.providers import list_providers
+from peer.engines.api.client import ModelClient, ModelError
+from peer.engines.api.history import Message
+from peer.engines.providers import list_providers
 from peer.home.config.settings import build_settings
 from peer.home.http import HttpConnectionError, send_request
 from peer.platform.shell import split_command
-from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.account import AgentAccount
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
 from tests.support.servers.ports import reserve_port

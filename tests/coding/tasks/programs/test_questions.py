@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from peer.coding.tasks.operations.task import get_task
 from peer.coding.tasks.waiting import wait_for_task
-from peer.extensions.engines.interface.transcript import read_transcript
+from peer.engines.interface.transcript import read_transcript
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     HANG_TIMEOUT_S,
     for_each_agent,
     open_core_peer,

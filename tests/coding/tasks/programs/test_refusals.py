@@ -6,9 +6,9 @@ import pytest
 
 from peer.coding.tasks.operations.task import get_task
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.model import ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     for_each_agent,
     open_core_peer,
     poll_running_command,

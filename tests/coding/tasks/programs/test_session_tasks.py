@@ -6,16 +6,16 @@ import re
 
 import pytest
 
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ModelRequest,
     ModelResponse,
     ToolCall,
     serve_model,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.claude import open_claude
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.claude import open_claude
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.team import (
     QUIET_PERIOD_S,
     OpenAgent,
     Responder,

@@ -20,14 +20,14 @@ from peer.coding.tasks.operations.task import (
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.waiting import wait_for_task
 from tests.coding.tasks.programs.support import run_task
-from tests.extensions.engines.programs.model import (
+from tests.engines.programs.model import (
     ErrorResponse,
     ModelRequest,
     ModelResponse,
     ToolCall,
 )
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
     HANG_TIMEOUT_S,
     for_each_agent,
     open_core_peer,

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.programs.terminal import create_project
-from tests.extensions.engines.programs.support import for_each_agent
-from tests.extensions.engines.programs.team import (
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.programs.terminal import create_project
+from tests.engines.programs.support import for_each_agent
+from tests.engines.programs.team import (
     ask,
     is_quoted_once,
     list_inbox_texts,

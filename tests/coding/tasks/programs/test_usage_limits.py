@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.interface.turn_progress import NOTE_EXIT_GRACE_MS
+from peer.engines.interface.turn_progress import NOTE_EXIT_GRACE_MS
 from tests.coding.tasks.contract.engine_rig import EngineRig
-from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
-from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.extensions.engines.programs.support import HANG_TIMEOUT_S
-from tests.extensions.engines.programs.usage_limits import (
+from tests.engines.programs.model import ModelRequest, ModelResponse
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import HANG_TIMEOUT_S
+from tests.engines.programs.usage_limits import (
     CLAUDE_HEADER,
     RESET_S,
     build_usage_headers,

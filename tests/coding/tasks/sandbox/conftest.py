@@ -1,5 +1,5 @@
 """The fixtures for tests of the real sandbox."""
 
-from tests.extensions.engines.sandbox.conftest import account, unconfined
+from tests.engines.sandbox.conftest import account, unconfined
 
 __all__ = ["account", "unconfined"]

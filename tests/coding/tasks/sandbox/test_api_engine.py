@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.api import engine
-from tests.extensions.engines.sandbox.support import join_squad, run_task, user_home
+from peer.engines.api import engine
+from tests.engines.sandbox.support import join_squad, run_task, user_home
 from tests.support.agents.model_replies import build_call, build_reply, respond_in_order
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.json_server import Json, serve_json

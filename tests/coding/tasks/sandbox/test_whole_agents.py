@@ -9,14 +9,14 @@ import psutil
 import pytest
 
 from peer.platform.processes import is_process_running, read_variable
-from tests.extensions.engines.sandbox.support import (
+from tests.engines.sandbox.support import (
     Json,
     install_program,
     join_squad,
     run_task,
     user_home,
 )
-from tests.extensions.engines.sandbox.targets import CURL, SECRET, serve_http
+from tests.engines.sandbox.targets import CURL, SECRET, serve_http
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import list_tagged_processes, read_arguments

@@ -18,15 +18,15 @@ from peer.coding.tasks.task_paths import LOG, get_task_dir
 from peer.coding.tasks.worker.attempt import Attempt, format_attempt_id
 from peer.coding.tasks.worker.loop import run_slot
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.extensions.engines.acp.agent_process import MAX_MESSAGE_BYTES
-from peer.extensions.engines.acp.job import Job, encode_job
-from peer.extensions.engines.acp.permissions import build_question, decide_request
-from peer.extensions.engines.acp.tool_calls import ToolCall
-from peer.extensions.engines.interface.driver import decode_event
-from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.interface.transcript import read_transcript
-from peer.extensions.engines.selection.status import get_cooldown
-from peer.extensions.engines.wire import MAX_QUESTION_CHARS
+from peer.engines.acp.agent_process import MAX_MESSAGE_BYTES
+from peer.engines.acp.job import Job, encode_job
+from peer.engines.acp.permissions import build_question, decide_request
+from peer.engines.acp.tool_calls import ToolCall
+from peer.engines.interface.driver import decode_event
+from peer.engines.interface.engine import EngineEvent
+from peer.engines.interface.transcript import read_transcript
+from peer.engines.selection.status import get_cooldown
+from peer.engines.wire import MAX_QUESTION_CHARS
 from peer.home.config import settings, settings_editor
 from peer.home.processes.child_process import locate_group_records
 from peer.home.version import python_command
@@ -141,7 +141,7 @@ def act_during_first_prompt(
 def run_driver(agent: FakeAcpAgent, **changes: Any) -> EngineEvent:
     """Run the driver for one prompt without a worker, and return its last event."""
     job = replace(JOB, command=agent.command.split(), **changes)
-    command = [*python_command("peer.extensions.engines.acp"), encode_job(job)]
+    command = [*python_command("peer.engines.acp"), encode_job(job)]
     process = subprocess.run(command, input='"Plan."\n', capture_output=True, text=True, check=True)
     return decode_event(process.stdout.splitlines()[-1])
 

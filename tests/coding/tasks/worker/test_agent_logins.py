@@ -19,11 +19,11 @@ from peer.coding.tasks.dispatch.select_engine import select_engine
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.policy.confinement import is_own_task
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
-from peer.extensions.engines.acp.engine import CustomAcpEngine
-from peer.extensions.engines.programs.gemini.login import load_gemini_login
-from peer.extensions.engines.programs.opencode.login import load_opencode_login
-from peer.extensions.engines.selection.engines import load_engines
-from peer.extensions.engines.selection.login_exposure import find_login_refusal
+from peer.engines.acp.engine import CustomAcpEngine
+from peer.engines.programs.gemini.login import load_gemini_login
+from peer.engines.programs.opencode.login import load_opencode_login
+from peer.engines.selection.engines import load_engines
+from peer.engines.selection.login_exposure import find_login_refusal
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.platform.shell import quote_argument

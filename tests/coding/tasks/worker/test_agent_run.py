@@ -24,10 +24,10 @@ from peer.coding.tasks.views import tasks
 from peer.coding.tasks.worker import agent_run, attempt
 from peer.coding.tasks.worker.loop import run_slot
 from peer.coding.tasks.worker.methods import make_task_runner
-from peer.home import environment as user_environment
+from peer.engines import environment as user_environment
+from peer.engines.environment import record_user_environment
 from peer.home import lock
 from peer.home.config import settings, settings_editor
-from peer.home.environment import record_user_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.processes import child_process as process
 from peer.home.processes.child_process import TaskProcess

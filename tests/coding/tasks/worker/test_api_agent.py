@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.api.tools import Tool, ToolResult
-from peer.extensions.engines.providers import list_enabled_providers, list_providers
+from peer.engines.api.tools import Tool, ToolResult
+from peer.engines.providers import list_enabled_providers, list_providers
 from peer.home.config.settings import build_settings
 from peer.home.config.settings_editor import update_settings
 from tests.support.agents.model_replies import (

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.api import client
-from peer.extensions.engines.api.agent import NO_ACTION_REMARK
-from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, Tool
+from peer.engines.api import client
+from peer.engines.api.agent import NO_ACTION_REMARK
+from peer.engines.api.tools import WORKSPACE_TOOLS, Tool
 from peer.home.clock import SystemClock
 from tests.support.agents.model_replies import (
     AgentRun,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
+from peer.engines.api.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
 from peer.home.version import python_command
 from peer.platform import workspace_tools
 from peer.platform.processes import is_process_running
@@ -33,7 +33,7 @@ def work(tmp_path: Path) -> Path:
 def tools(request: pytest.FixtureRequest, work: Path) -> Iterator[ToolProcess]:
     command = [sys.executable, "-I", "-S", workspace_tools.__file__, "sh"]
     if request.param == "guarded":
-        program = python_command("peer.extensions.engines.api.guarded_tools")
+        program = python_command("peer.engines.api.guarded_tools")
         command = [*program, str(work), str(work.parent / "inputs")]
     with closing(ToolProcess(command, str(work), os.environ, NAMES)) as process:
         yield process

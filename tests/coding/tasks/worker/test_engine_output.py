@@ -10,15 +10,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.engines import supervisor
-from peer.extensions.engines.interface import command, turn_progress
-from peer.extensions.engines.interface.command import CommandEngine
-from peer.extensions.engines.interface.driver import decode_event
-from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.interface.turn_progress import TurnProgress
-from peer.extensions.engines.programs.claude.engine import ClaudeEngine
-from peer.extensions.engines.programs.codex.engine import CodexEngine
-from peer.extensions.engines.supervisor import clean_event
+from peer.engines import supervisor
+from peer.engines.interface import command, turn_progress
+from peer.engines.interface.command import CommandEngine
+from peer.engines.interface.driver import decode_event
+from peer.engines.interface.engine import EngineEvent
+from peer.engines.interface.turn_progress import TurnProgress
+from peer.engines.programs.claude.engine import ClaudeEngine
+from peer.engines.programs.codex.engine import CodexEngine
+from peer.engines.supervisor import clean_event
 from peer.home.processes import child_process as process
 from peer.home.version import PEER_COMMAND
 from peer.platform.processes import is_process_running

@@ -7,12 +7,12 @@ from datetime import datetime
 
 import pytest
 
-from peer.extensions.engines.interface.command import CommandEngine
-from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.interface.transcript import TranscriptEntry
-from peer.extensions.engines.programs.claude.engine import ClaudeEngine
-from peer.extensions.engines.programs.codex.engine import CodexEngine
-from peer.extensions.engines.selection.rate_limits import cooldown_end_ms
+from peer.engines.interface.command import CommandEngine
+from peer.engines.interface.engine import EngineEvent
+from peer.engines.interface.transcript import TranscriptEntry
+from peer.engines.programs.claude.engine import ClaudeEngine
+from peer.engines.programs.codex.engine import CodexEngine
+from peer.engines.selection.rate_limits import cooldown_end_ms
 
 NOON = round(datetime(2026, 12, 21, 12).astimezone().timestamp() * 1000)
 MINUTE = 60_000

@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.interface.error_kinds import classify_message, classify_status
-from peer.extensions.engines.interface.reset_times import (
+from peer.engines.interface.engine import EngineEvent
+from peer.engines.interface.error_kinds import classify_message, classify_status
+from peer.engines.interface.reset_times import (
     find_reset_time,
 )
-from peer.extensions.engines.selection.rate_limits import MAX_COOLDOWN_MS, cooldown_end_ms
+from peer.engines.selection.rate_limits import MAX_COOLDOWN_MS, cooldown_end_ms
 
 
 def to_ms(utc_time: str) -> int:

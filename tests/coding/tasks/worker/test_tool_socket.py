@@ -12,8 +12,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from peer.extensions.engines.interface.tool_socket import MAX_CONNECTIONS, serve_task_tools
-from peer.extensions.engines.sandbox.launch import TOOL_SOCKET
+from peer.engines.interface.tool_socket import MAX_CONNECTIONS, serve_task_tools
+from peer.engines.sandbox.launch import TOOL_SOCKET
 from peer.platform.processes import is_process_running
 from peer.platform.programs import find_program
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from peer.coding.tasks.views import engines
-from peer.extensions.engines.interface import turn_progress
-from peer.extensions.engines.selection.status import get_cooldown
+from peer.engines.interface import turn_progress
+from peer.engines.selection.status import get_cooldown
 from soma_protocol import HOUR_MS
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
 from tests.support.homes import tasks as homes

@@ -38,7 +38,7 @@ from peer.coding.tasks.repository.repository_data import (
 from peer.coding.tasks.storage.merge_queues import MergeQueue
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_paths import WORKSPACE
-from peer.extensions.engines.sandbox.registries import CACHE_DIRECTORIES
+from peer.engines.sandbox.registries import CACHE_DIRECTORIES
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder
 from peer.platform.deletion import delete_tree

@@ -27,8 +27,8 @@ from peer.coding.tasks.repository.repository_data import (
     locate_repository_data,
 )
 from peer.coding.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.engines.sandbox.registries import CACHE_DIRECTORIES
-from peer.extensions.engines.settings import WORK
+from peer.engines.sandbox.registries import CACHE_DIRECTORIES
+from peer.engines.settings import WORK
 from peer.home.storage.paths import make_private_folder
 from peer.platform.deletion import delete_tree
 from soma_protocol import DAY_MS

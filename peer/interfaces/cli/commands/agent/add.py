@@ -23,7 +23,7 @@ from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_
 from peer.agents.teams import plan_team, read_team
 from peer.agents.turns.causes import get_text
 from peer.agents.workspace.omissions import list_omissions
-from peer.home.environment import record_user_environment
+from peer.engines.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets

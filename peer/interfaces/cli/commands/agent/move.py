@@ -22,7 +22,7 @@ from peer.agents.replication.copies import sort_omissions
 from peer.agents.replication.receive import receive_copies
 from peer.agents.snapshots.scan import format_path
 from peer.agents.turns.limits import find_obstacle
-from peer.home.environment import record_user_environment
+from peer.engines.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets

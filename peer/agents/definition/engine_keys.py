@@ -1,0 +1,207 @@
+"""The keys of `agent.toml` that choose an engine and open its sandbox."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from peer.agents.definition import paths
+from peer.agents.definition.config import AgentConfig
+from peer.agents.definition.engine_options import (
+    check_engines,
+    choose_default_engine,
+    find_answer_problem,
+    find_engine_problem,
+    list_login_warnings,
+    parse_engine,
+)
+from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
+from peer.engines.sandbox.endpoints import can_relay, split_grant
+from peer.engines.sandbox.policy import list_private_paths
+from peer.engines.sandbox.probe import find_sandbox_problem
+from peer.engines.selection.engines import load_engines
+from peer.engines.settings import WORK, check_host_names
+from peer.home.agent_programs import list_named_programs
+from peer.home.local_peer import LocalPeer
+from soma_protocol.errors import UsageError
+
+MAX_READ_FOLDERS = 20
+
+
+def _parse_engines(value: str | Sequence[str], request: AgentRequest) -> tuple[str, ...]:
+    if not value:
+        raise UsageError("no engine is named", "name one, or remove the key")
+    return (value,) if isinstance(value, str) else tuple(dict.fromkeys(value))
+
+
+def _dump_engines(engines: Sequence[str], request: AgentRequest) -> str | list[str]:
+    return engines[0] if len(engines) == 1 else list(engines)
+
+
+def _parse_host(text: str) -> str:
+    with suppress(ValueError):
+        if text.split() == [text] and text.lower() != "localhost":
+            check_host_names(text.lower())
+            return text.lower()
+    raise UsageError(
+        f"{text[:80]!r} is not the name of a remote host",
+        "use a name such as example.org or '*.example.org', or a port for this machine",
+    )
+
+
+def _parse_port(value: str | int) -> int:
+    if not re.fullmatch("[1-9][0-9]{0,4}", str(value)) or int(value) > 65_535:
+        raise UsageError(f"{str(value)[:80]!r} is not a port", "use a number from 1 to 65535")
+    return int(value)
+
+
+def _parse_folders(texts: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
+    if len(texts) > MAX_READ_FOLDERS:
+        raise UsageError(f"an agent can read {MAX_READ_FOLDERS} folders", "name their parent")
+    folders = tuple(dict.fromkeys(paths.resolve_read_folder(text, request) for text in texts))
+    previous = request.previous
+    known = previous.read_folders if previous and previous.directory == request.directory else ()
+    for folder in (folder for folder in folders if folder not in known):
+        paths.check_read_folder(request.host, request.name, request.directory, folder)
+        if os.path.isfile(folder):
+            raise UsageError(f"{folder} is a file", "name its folder")
+        # A sandbox would take these for a pattern, which matches other folders too.
+        if not folder.isprintable() or re.search(r"[][*?]", folder):
+            raise UsageError(f"{folder!r} contains a wildcard or a control character", "rename it")
+    return folders
+
+
+def _convert_folders(texts: Sequence[str], request: AgentRequest) -> list[str]:
+    """Return the values of `--read`, which start at the working directory, as the file has them."""
+    return [
+        text and paths.shorten_path(os.path.abspath(os.path.expanduser(text)))
+        for text in parse_grants(texts)
+    ]
+
+
+class EngineDefinitionHooks(DefinitionHooks):
+    """The part of engines in an agent's definition."""
+
+    keys = (
+        AgentKey(
+            "engine",
+            "engines",
+            str | list[str],
+            '["claude:sonnet", "codex"]',
+            parse=_parse_engines,
+            dump=_dump_engines,
+            convert_option=_dump_engines,
+            check=lambda engines, request: check_engines(request.host, engines),
+            is_runner=True,
+        ),
+        AgentKey(
+            "hosts",
+            "hosts",
+            list[str],
+            '["example.org"]',
+            parse=lambda hosts, _: tuple(dict.fromkeys(map(_parse_host, hosts))),
+            dump=lambda hosts, _: list(hosts),
+            convert_option=lambda hosts, _: parse_grants(hosts),
+        ),
+        AgentKey(
+            "ports",
+            "ports",
+            list[int],
+            "[5432]",
+            parse=lambda ports, _: tuple(dict.fromkeys(map(_parse_port, ports))),
+            dump=lambda ports, _: list(ports),
+            convert_option=lambda ports, _: list(map(_parse_port, parse_grants(ports))),
+        ),
+        AgentKey(
+            "read",
+            "read_folders",
+            list[str],
+            '["~/Documents/shop"]',
+            parse=_parse_folders,
+            dump=lambda folders, _: list(map(paths.shorten_path, folders)),
+            convert_option=_convert_folders,
+        ),
+        AgentKey(
+            "sandbox",
+            "is_unconfined",
+            bool,
+            "false",
+            parse=lambda is_confined, _: not is_confined,
+            dump=lambda is_unconfined, _: not is_unconfined,
+        ),
+    )
+
+    def choose_engines(self, host: LocalPeer) -> tuple[str, ...]:
+        """Return the best engine that is installed."""
+        return (choose_default_engine(host),)
+
+    def check_runner(self, config: AgentConfig, request: AgentRequest) -> None:
+        """Raise `UsageError` if a new engine needs the sandbox, and that does not work."""
+        is_new = request.changes(config, "engine", "engines")
+        is_new = is_new or request.changes(config, "sandbox", "is_unconfined")
+        needs_sandbox = config.engines and not config.is_unconfined
+        if is_new and needs_sandbox and (problem := find_sandbox_problem(request.host)):
+            raise UsageError(
+                f"the sandbox does not work ({problem.description})",
+                f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
+            )
+
+    def escape_briefing(self, command: str, text: str) -> str:
+        """Escape the mentions of each program that the command names (MCP-3)."""
+        engines = load_engines()
+        for name in list_named_programs(command):
+            text = engines[name].escape_argument(text)
+        return text
+
+    def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
+        """Return the paths that every sandbox hides."""
+        return list_private_paths(host)
+
+    def describe(self, host: LocalPeer, config: AgentConfig) -> Iterator[str]:
+        """Yield the limits of the sandbox."""
+        if config.engines and not config.is_unconfined:
+            yield "let it write only in its directory, and not to its instructions"
+            targets = [
+                "package registries",
+                *host.settings[WORK].hosts.split(),
+                *config.hosts,
+                *(f"local port {port}" for port in config.ports),
+            ]
+            yield f"let its commands reach {', '.join(targets)}"
+            if any(connection.mcp_command for connection in config.connections):
+                yield (
+                    "run each local MCP server in its own sandbox, which reads only programs and "
+                    "the paths in its `mcp` and `env`, and reaches only "
+                    f"{', '.join(['package registries', *host.settings[WORK].hosts.split()])} and "
+                    "the server's `hosts`"
+                )
+            for connection in config.connections:
+                for path in paths.list_server_paths(connection):
+                    if (target := os.path.realpath(path)) != os.path.normpath(path):
+                        yield f"let {connection.name} follow the link {path} to {target}"
+        for folder in config.read_folders if config.engines else ():
+            yield f"let it read, and send to others, every file in {folder}"
+
+    def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterator[str]:
+        """Yield the problems with the logins of new engines, and with the ports of servers."""
+        if request.changes(config, "engine", "engines"):
+            yield from list_login_warnings(request.host, config)
+        for candidate in map(parse_engine, config.engines if config.answer_linked else ()):
+            if not find_engine_problem(request.host, candidate.engine):
+                yield from filter(None, [find_answer_problem(request.host, config, candidate)])
+        for connection in config.connections if config.has_sandbox else ():
+            for host, port in map(split_grant, connection.hosts):
+                if port and not can_relay(host, port):
+                    yield (
+                        f"the server {connection.name} reaches port {port} of {host} only if it "
+                        "uses the sandbox's proxy, as HTTP clients do; others need Linux and a "
+                        "host's full name, or else run the server yourself and set `mcp` to its URL"
+                    )
+
+    def list_omissions(self, name: str, config: AgentConfig) -> Iterator[str]:
+        """Yield the granted folders that are left out."""
+        if not config.engines:
+            return
+        yield from filter(None, map(paths.find_folder_problem, config.read_folders))

@@ -1,0 +1,135 @@
+"""Open the sandbox of a turn's engine, and explain what it refuses."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+
+from peer.agents.definition.config import load_agent_config
+from peer.agents.definition.directory import SCRIPT_SUFFIXES
+from peer.agents.definition.engine_options import (
+    parse_engine,
+)
+from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.engine.protection import Protection
+from peer.engines.sandbox.paths import has_prefix
+from peer.engines.sandbox.policy import (
+    Sandbox,
+    SandboxAdditions,
+    list_private_paths,
+    open_bare_sandbox,
+    open_sandbox,
+)
+from peer.engines.selection.engines import get_engine
+from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
+from peer.engines.wire import Refusal
+from peer.home.agent_facts import find_host_folder, is_agent_home
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.version import PACKAGE_ROOT
+from soma_protocol.records import replace
+
+
+def list_private_files(turn: RunningTurn) -> list[str]:
+    """Return the known keys and logins that lie inside the agent's directory."""
+    paths = list_private_paths(turn.host)
+    return [path for path in paths if has_prefix(path, [turn.config.directory])]
+
+
+def list_program_files(turn: RunningTurn) -> list[str]:
+    """Return the code that every turn starts, which may lie in the directory.
+
+    That is this program, and the programs and scripts in the commands of engines.
+    """
+    config = turn.config
+    commands = [
+        get_engine(turn.host, name).arguments
+        for name, _ in map(parse_engine, config.engines)
+        if name in (*turn.host.settings[CUSTOM_ENGINES], *turn.host.settings[ACP_AGENTS])
+    ]
+    words = [word for command in commands for word in command[:1]]
+    words += [word for command in commands for word in command if word.endswith(SCRIPT_SUFFIXES)]
+    scripts = [word for word in words if os.path.isfile(os.path.join(config.directory, word))]
+    packages = (os.path.join(PACKAGE_ROOT, name) for name in ("peer", "protocol", "registry"))
+    return [*scripts, *filter(os.path.exists, (sys.prefix, sys.base_prefix, *packages))]
+
+
+@contextmanager
+def open_turn_sandbox(
+    turn: RunningTurn, protection: Protection, command: Iterable[str] = ()
+) -> Iterator[Sandbox | None]:
+    """Yield the policy for an engine, or None if the agent runs unconfined.
+
+    Args:
+        turn: The turn.
+        protection: The paths in its directory that must not change.
+        command: The start of a command of the user's, whose files are made readable.
+
+    Raises:
+        OSError: The temporary directories cannot be created.
+        HomeError: Another agent's database cannot be read, so its directory is unknown.
+    """
+    config = turn.config
+    if config.is_unconfined:
+        yield None
+        return
+    additions = SandboxAdditions(
+        writable=protection.pinned,
+        hosts=config.hosts,
+        ports=config.ports,
+        private=tuple(_list_other_directories(turn)),
+    )
+    programs = [word for word in command if os.path.isabs(word) and os.path.isfile(word)]
+    with open_sandbox(
+        turn.host,
+        "turn",
+        config.directory,
+        inputs=[turn.inputs, *turn.read_folders.usable],
+        programs=[path for path in programs if not has_prefix(path, [config.directory])],
+        additions=additions,
+    ) as sandbox:
+        yield replace(
+            sandbox,
+            write_protected=(*sandbox.write_protected, *protection.read_only),
+            hidden=tuple(dict.fromkeys([*sandbox.hidden, *list_private_files(turn)])),
+        )
+
+
+@contextmanager
+def open_restricted_sandbox(turn: RunningTurn, engine: str) -> Iterator[Sandbox | None]:
+    """Like `open_turn_sandbox`, for an engine that answers a linked cluster."""
+    if turn.config.is_unconfined:
+        yield None
+        return
+    settings = turn.host.settings
+    own = load_agent_config(turn.peer.home)
+    # Only this setting names the model of a user's own engine. The other engines add theirs.
+    is_custom = engine in (*settings[CUSTOM_ENGINES], *settings[ACP_AGENTS])
+    additions = SandboxAdditions(
+        hosts=tuple(settings[WORK].hosts.split()) if is_custom else (),
+        private=(own.directory, *own.read_folders, *_list_other_directories(turn)),
+    )
+    command = get_engine(turn.host, engine).arguments[:2]
+    programs = [word for word in command if os.path.isabs(word) and os.path.isfile(word)]
+    directory = turn.config.directory
+    with open_bare_sandbox(turn.host, directory, turn.inputs, programs, additions) as sandbox:
+        yield sandbox
+
+
+def _list_other_directories(turn: RunningTurn) -> Iterator[str]:
+    assert turn.peer.folder is not None
+    for folder, _ in list_identities(get_home_root(turn.peer.folder), "peers", errors=[]):
+        if folder != turn.peer.folder and find_host_folder(folder):
+            with closing(open_home_in(folder)) as home:
+                if is_agent_home(home):
+                    yield load_agent_config(home).directory
+
+
+def describe_refusals(turn: RunningTurn, refusals: Iterable[Refusal]) -> Iterator[str]:
+    """Yield a remark, with the option that allows it, for each host or port that was refused."""
+    for refusal in refusals:
+        if refusal.kind in ("host", "port") and not refusal.is_guess:
+            command = f"peer agent add {turn.peer.name} --{refusal.kind} {refusal.subject}"
+            yield f"the sandbox blocks a {refusal.kind}; allow it with `{command}`"

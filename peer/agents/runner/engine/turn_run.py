@@ -1,0 +1,338 @@
+"""The part of a turn in a run of an engine: its request, its limits and its records."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from contextlib import ExitStack
+
+from peer.agents.briefing.prompt import format_journal
+from peer.agents.journal.store import STEERING, JournalStore
+from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.engine import conversations
+from peer.agents.runner.engine.engine_steps import EngineSteps
+from peer.agents.runner.engine.tool_journal import ToolJournal
+from peer.agents.turns.limits import compute_remaining_budget
+from peer.agents.turns.store import TurnResult, TurnStore
+from peer.engines.file_names import AGENT_LOGIN
+from peer.engines.interface.engine import DeferringEngine, EngineEvent, EngineRequest
+from peer.engines.json_fields import clean_text
+from peer.engines.sandbox.policy import Sandbox
+from peer.engines.sandbox.refusals import RefusalFinder
+from peer.engines.sandbox.spawn import build_unconfined_environment, start_process
+from peer.engines.selection.candidate import Candidate
+from peer.engines.selection.engines import get_engine, select_engine_variables
+from peer.engines.selection.ranking import is_model_name
+from peer.engines.settings import WORK
+from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
+from peer.home.caller import TURN_VARIABLE
+from peer.home.processes.child_process import TaskProcess, locate_group_records
+from peer.home.secrets import mask_own_secrets
+from peer.home.storage.paths import make_private_folder
+from peer.home.text import one_line
+from peer.home.version import python_command
+from peer.interfaces.mcp.main import serve_turn
+from peer.platform.deletion import delete_tree
+from peer.platform.process_trees import tie_process_tree
+from soma_protocol.records import record, replace
+
+# This uses up a retry, or one costly message would take the whole budget of every day.
+BUDGET_SPENT = TurnResult(error="it has spent its --budget for 24 hours")
+MAX_NUDGE_DELAY_MS = 5 * 60_000  # With a short timeout, the nudge comes after a third of it.
+MAX_IDLE_MS = 20 * 60_000
+# A program that keeps retrying is given up, so that the next engine gets its chance.
+MAX_RETRY_MS = 20_000
+_BUDGET_GRACE_MS = 1_000  # Some programs report their usage just before their answer.
+_MAX_RESULT_CHARS = 1_000  # Of a tool's result in the log.
+_RESUMED = (
+    "Your turn was interrupted, and continues now. Below is its current briefing. Do not repeat"
+    " anything that is already done."
+)
+
+
+@record
+class TurnPrompt:
+    """The text that an engine gets in a turn.
+
+    Attributes:
+        instructions: The part that stays the same from turn to turn, so a provider can cache it.
+        request: The notes and the briefing.
+    """
+
+    instructions: str
+    request: str
+
+
+class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
+    """The run of one engine in a turn.
+
+    Attributes:
+        refusals: Finds the hosts and ports that its sandbox has refused.
+    """
+
+    def __init__(
+        self,
+        turn: RunningTurn,
+        candidate: Candidate,
+        prompt: TurnPrompt,
+        open_sandbox: Callable[[], Sandbox | None],
+    ) -> None:
+        """Prepare the run. `open_sandbox` is called at most once; None means unconfined."""
+        stored = turn.peer.home[TurnStore].find_turn(turn.id)
+        assert stored is not None
+        self._stored = stored  # It has the usage of the engines that ran before this one.
+        self._conversation = conversations.name_conversation(
+            *candidate, turn.config.directory, prompt.instructions
+        )
+        self._directory = os.path.join(
+            conversations.locate_conversations(turn.peer, stored.journal_id), self._conversation
+        )
+        session = None
+        for attempt in (*conversations.list_earlier_attempts(turn.peer, stored), stored):
+            if fields := json.loads(attempt.sessions).get(self._conversation):
+                session = Session(*fields)
+        nudge_ms = min(MAX_NUDGE_DELAY_MS, turn.config.timeout_ms // 3)
+        super().__init__(
+            turn.host,
+            candidate.engine,
+            get_engine(turn.host, candidate.engine),
+            session,
+            Timeouts(nudge_ms, MAX_IDLE_MS, MAX_RETRY_MS),
+        )
+        self.refusals = RefusalFinder(turn.host, None, may_probe=True)
+        self._turn = turn
+        self._candidate = self._reported = candidate
+        self._prompt = prompt
+        self._open_sandbox = open_sandbox
+        self._sandbox: Sandbox | None = None
+        self._budget_micro_usd = compute_remaining_budget(
+            turn.peer, is_restricted=turn.is_restricted
+        )
+        self._cleanup = ExitStack()
+        self._server_address = ""
+        self._interruption: TurnResult | None = None
+        self._saved_usage: tuple[str, int, int] | None = None
+        self._saved_session_id = ""
+        self._spent_at_ms = 0
+        self._is_free = self._has_acted = False
+        self._steps = EngineSteps(turn, self.engine)
+        self._answers: list[str] = []
+        self._is_steered = self._owes_answer = False
+
+    def run(self) -> EngineEvent | TurnResult:
+        """Return the engine's final event with its answer, or a result if it had to be stopped.
+
+        Raises:
+            OSError: The program cannot be started.
+            UsageError: Its configuration cannot be used.
+        """
+        if not self._budget_micro_usd:
+            return BUDGET_SPENT
+        conversations.collect_outside_files(self._turn.peer)  # A crash may have left some.
+        if not self.is_resumed:
+            delete_tree(self._directory)  # It may be left from a turn with other causes.
+        make_private_folder(self._directory)
+        with self._cleanup:
+            self._cleanup.callback(delete_tree, os.path.join(self._directory, AGENT_LOGIN))
+            if not isinstance(self.engine, DeferringEngine):
+                self._prepare_sandbox()
+            self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
+            self._begin_steering()
+            text = self._format_prompt()
+            return self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
+
+    def _begin_steering(self) -> None:
+        self._turn.steering.begin_process()
+        if not self.engine.accepts_live_input:
+            self._turn.steering.close()
+
+    def take_notes(self, *, is_live: bool) -> str:
+        """Return the owner's new chat messages."""
+        return self._turn.steering.offer()
+
+    def _follow_steering(self, event: EngineEvent) -> None:
+        if self._turn.steering.confirm(event.echo):
+            self._is_steered = self._owes_answer = True
+        if event.answer and self.engine.accepts_live_input:
+            self._answers.append(event.answer)
+        if event.ended:
+            self._owes_answer = False
+            self._turn.steering.close()
+
+    def _prepare_sandbox(self) -> None:
+        if self._sandbox is None:
+            self._sandbox = self._open_sandbox()
+            self.refusals = RefusalFinder(self._turn.host, self._sandbox, may_probe=True)
+
+    def reply_to_event(self, event: EngineEvent) -> None:
+        """Give the engine its sandbox if it asks for that."""
+        if event.needs_sandbox and isinstance(self.engine, DeferringEngine):
+            self._prepare_sandbox()
+            self.write(self.engine.encode_sandbox(self.build_request("")))
+
+    def _format_prompt(self) -> str:
+        """Return the request, with the journal again if it has grown since the briefing."""
+        peer = self._turn.peer
+        sections = [] if self.engine.has_system_prompt() else [self._prompt.instructions]
+        sections.append(self._prompt.request)
+        entries = peer.home[JournalStore].list_entries(self._stored.journal_id)
+        if any(entry.turn_id == self._stored.id and entry.kind != STEERING for entry in entries):
+            sections.append(format_journal(peer, self._stored))
+        return "\n\n".join([*sections, *self._turn.steering.accepted])
+
+    def restate_request(self, *, is_restart: bool) -> str:
+        """Return the notes, the briefing and everything that the turn has done so far."""
+        if is_restart:
+            self._write_log("--- the earlier conversation is gone; starting a new one")
+            self._begin_steering()
+        return self._format_prompt()
+
+    def build_request(self, prompt: str) -> EngineRequest:
+        """Return the request, which is never trusted, because other peers' words are in it."""
+        turn = self._turn
+        host = turn.host
+        sandbox = self._sandbox
+        base = (
+            sandbox.environment if sandbox else build_unconfined_environment(host, is_trusted=False)
+        )
+        environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
+        # A program fetches pages from outside the sandbox, past the list of hosts.
+        tools = [tool for tool in host.settings[WORK].tools.split() if "WebFetch" not in tool]
+        tools = [] if turn.is_restricted else tools
+        return EngineRequest(
+            prompt=prompt,
+            instructions=self._prompt.instructions if self.engine.has_system_prompt() else "",
+            folder=turn.config.directory,
+            session=self.session.id,
+            resumed=self.is_resumed,
+            model=self._candidate.model,
+            tools=tools,
+            server=[*python_command("peer.platform.relay"), self._server_address],
+            server_address=self._server_address,
+            server_environment=turn.variables,
+            environment=environment,
+            login=login,
+            access_level="own" if "WebSearch" in tools else "folder",  # It decides on searches.
+            inputs=turn.inputs,
+            read_folders=turn.read_folders.usable,
+            state_directory=os.path.join(self._directory, conversations.STATE_FOLDER),
+            record_prefix=locate_group_records(turn.peer.folder, turn.variables[TURN_VARIABLE]),
+            is_trusted=False,
+            is_task=False,
+            has_tools=not turn.is_restricted,
+            sandbox_mode="off" if turn.config.is_unconfined else "on",
+            defers_sandbox=sandbox is None and not turn.config.is_unconfined,
+            sandbox=sandbox,
+            budget_micro_usd=self._budget_micro_usd,
+            spent_tokens=self.session.tokens,
+            spent_micro_usd=self.session.micro_usd,
+        )
+
+    def start_process(
+        self, request: EngineRequest, on_stderr: Callable[[str], None]
+    ) -> TaskProcess:
+        """Launch the engine, which ends with this process so that no action goes unrecorded."""
+        turn = self._turn
+        self._journal = ToolJournal(turn, self.engine)
+        if turn.gateway is not None:
+            turn.gateway.begin_attempt(request.session if request.resumed else "")
+        conversations.expect_outside_files(self._directory, self.engine.list_session_files(request))
+        self._cleanup.callback(conversations.collect_outside_files, turn.peer)
+        # The agent keeps the records of its processes, because its tick ends a dead turn.
+        starter = replace(turn.host, folder=turn.peer.folder)
+        name = turn.variables[TURN_VARIABLE]
+        launch = self.engine.launch(request)
+        process = start_process(starter, launch, name, None, on_stderr, TURN_VARIABLE)
+        try:
+            self._cleanup.enter_context(tie_process_tree(process.pid))
+        except OSError:
+            process.stop()
+            raise
+        return process
+
+    def check_limits(self, idle_error: str) -> None:
+        """Interrupt the engine for the budget, a timeout, a pause, a halt or its silence."""
+        self._turn.publish_steps()
+        self._interruption = self._check_budget() or self._turn.check_interrupt()
+        if idle_error and self._interruption is None:
+            self._interruption = TurnResult(error=idle_error)
+        if self._interruption is not None:
+            self.interrupt()
+
+    def _check_budget(self) -> TurnResult | None:
+        if self._is_free or self.micro_usd < self._budget_micro_usd:
+            return None
+        now_ms = self._clock.monotonic_ms()
+        self._spent_at_ms = self._spent_at_ms or now_ms
+        return BUDGET_SPENT if now_ms - self._spent_at_ms >= _BUDGET_GRACE_MS else None
+
+    def build_outcome(self, event: EngineEvent) -> EngineEvent | TurnResult:
+        """Return the reason for an interruption, or else the final event."""
+        if self._interruption is not None:
+            return self._interruption
+        if event.error and self.is_cost_estimated and not (self.tokens or self._has_acted):
+            self.micro_usd = 0  # No model has answered.
+        else:
+            self.update_estimate()
+        self.save_usage()
+        if event.error and not self._is_free and self.micro_usd >= self._budget_micro_usd:
+            return BUDGET_SPENT
+        if self._owes_answer and not event.error:
+            return replace(event, error="it ended without answering its owner's latest message")
+        if self._is_steered:
+            event = replace(event, answer=self._turn.steering.join_answers(self._answers))
+        return replace(event, answer=event.question or event.answer)
+
+    def handle_event(self, event: EngineEvent) -> None:
+        """Record an event in the journal, the log, the steps and the turn's usage."""
+        self._follow_steering(event)
+        self._steps.add_event(event)
+        for entry in event.transcript:
+            # A program reports a call that it has aborted as failed, whatever effect it has had.
+            if not (self._interruption and entry.kind == "error"):
+                self._journal.add_step(entry, self.session.id)
+        if event.text:
+            self._write_log(event.text)
+        for entry in event.transcript:
+            if entry.kind in ("result", "error"):
+                self.refusals.add_output(entry.text)
+                self._write_log(f"  {entry.kind}: {one_line(entry.text, _MAX_RESULT_CHARS)}")
+        if is_model_name(event.model):
+            self._reported = self._candidate._replace(model=event.model)
+        self._has_acted |= event.calls > 0
+        self._is_free |= event.is_free
+        if event.session and event.session != self._saved_session_id:
+            self._saved_session_id = event.session
+            self._saved_usage = None
+        self.save_usage()
+
+    def handle_stderr(self, line: str) -> None:
+        """Log a line, and look for a refusal of the sandbox in it."""
+        self.refusals.add_output(line)
+        self._write_log(clean_text(line))
+
+    def handle_state(self, state: RunState) -> None:
+        """Log that the agent is stuck or was compacted."""
+        if state in ("stuck", "compacted"):
+            self._write_log(f"--- {state}")
+
+    def save_usage(self) -> None:
+        """Store the turn's usage together with the session's, so that a repeat subtracts it."""
+        stored = self._stored
+        micro_usd = 0 if self._is_free else self.micro_usd
+        usage = (str(self._reported), stored.tokens + self.tokens, stored.micro_usd + micro_usd)
+        if usage == self._saved_usage:
+            return
+        sessions = json.loads(stored.sessions)
+        if self.is_resumed or self.session.id == self._saved_session_id:  # It is known to exist.
+            _, earlier_tokens, earlier_micro_usd = self.session
+            sessions[self._conversation] = Session(
+                self.session.id, earlier_tokens + self.tokens, earlier_micro_usd + micro_usd
+            )
+        is_new_session = self._saved_usage is None and bool(self._saved_session_id)
+        self._turn.record_usage(*usage, json.dumps(sessions), is_durable=is_new_session)
+        self._saved_usage = usage
+
+    def _write_log(self, text: str) -> None:
+        self._turn.write_log(mask_own_secrets(text))

@@ -1,0 +1,226 @@
+"""The agent loop: request a reply, run its tools, pass on any notes, and repeat.
+
+After a crash, finished calls keep their logged results and idempotent calls are repeated. For any
+other interrupted call, the model is told that the outcome is unknown. An agent's turn runs no
+leftover call, because another engine may have done its work in the meantime.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from peer.engines.api.client import ModelClient, ModelError
+from peer.engines.api.formats import MAX_OUTPUT_TOKENS, ModelReply
+from peer.engines.api.history import Json, Message, SessionLog, ToolCall
+from peer.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
+from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
+from peer.engines.interface.transcript import (
+    TranscriptEntry,
+    format_tool_input,
+    summarize_call,
+)
+from peer.engines.providers import Provider
+from soma_protocol.records import record
+
+MAX_ROUNDS = 500
+_MAX_REPEATED_ROUNDS = 10
+_MAX_UNUSABLE_REPLIES = 3  # In a row.
+_DEFAULT_PRICE = "3/15"
+_CLOSING_TOOLS = ("finish", "ask_submitter")
+_IDEMPOTENT_TOOLS = (
+    *_CLOSING_TOOLS,
+    *("recall", "read_notes", "add_task"),
+    *("read_file", "write_file", "list_files", "search_files"),
+)
+_UNKNOWN_OUTCOME = (
+    "This call was interrupted and its outcome is unknown. Check before you repeat it."
+)
+_NOT_RUN = "This call was not run, because the turn was interrupted."
+_TRUNCATED = (
+    "Your last reply was too long and was discarded; none of its tools ran. Continue in smaller"
+    " steps."
+)
+_EMPTY = "Your last reply had neither text nor a tool call. Continue."
+NO_ACTION_REMARK = "[No action was taken: this model lacks tool support, and called no tool.]"
+# The reserved words of `peer.agents.final_text`, which is too costly to load in this process.
+_RESERVED_TEXT = re.compile(r"[\W_]*(?:(?:NO_REPLY|HEARTBEAT_OK|UNKNOWN)[\W_]*)?")
+
+
+@record(kw_only=True)
+class AgentSetup:
+    """The model, tools and limits of a session, and its connection to the worker.
+
+    Attributes:
+        client: The connection to the model.
+        log: The conversation so far.
+        tools: The tools that the model may call.
+        call_tool: Runs one of those tools, given its name and arguments.
+        provider: The model's server, which determines the price.
+        budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
+        session: The session's name.
+        take_notes: Returns the notes that have arrived since its last call.
+        emit: Sends an event to the worker.
+    """
+
+    client: ModelClient
+    log: SessionLog
+    tools: Sequence[Tool]
+    call_tool: Callable[[str, Json], ToolResult]
+    provider: Provider
+    budget_micro_usd: int
+    session: str
+    take_notes: Callable[[], list[str]]
+    emit: Callable[[EngineEvent], None]
+
+
+class ApiAgent:
+    """An agent that calls a model over HTTP and runs the tools that the model requests."""
+
+    def __init__(self, setup: AgentSetup) -> None:
+        self._setup = setup
+        self._log = setup.log
+        self._tools = {tool.name: tool for tool in setup.tools}
+        self._initial_micro_usd = setup.log.micro_usd
+        self._has_submitted = False
+        setup.client.on_draft = lambda text: setup.emit(EngineEvent(draft=text))
+        setup.client.on_discard = self._add_usage
+
+    def run_turn(self, prompt: str) -> EngineEvent:
+        """Converse with the model until it requests no more tools, and return the final event."""
+        try:
+            if not self._setup.client.is_task:
+                self._abandon_pending_calls()
+            self._run_pending_calls()  # A crash may have interrupted them.
+            self._add_prompt(prompt)
+            self._setup.emit(self._build_event(session=self._setup.session))
+            return self._build_event(ended=True, answer=self._converse())
+        except ModelError as error:
+            return self._build_event(
+                ended=True, error=str(error), error_kind=error.kind, reset_at_ms=error.reset_at_ms
+            )
+        except ToolStartError as error:
+            return self._build_event(ended=True, error=str(error))
+
+    def _add_prompt(self, text: str) -> None:
+        self._log.add_prompt(text)
+        self._has_submitted = False
+        if not self._setup.client.is_task:
+            self._setup.emit(EngineEvent(echo=text))
+
+    def _converse(self) -> str:
+        for _ in range(MAX_ROUNDS):
+            reply = self._request_usable_reply()
+            self._log.add_reply(reply)
+            if reply.calls:
+                self._check_budget()
+                self._run_pending_calls()
+                self._check_progress()
+            notes = self._setup.take_notes()
+            if not (reply.calls or self._setup.client.is_task):  # The model was only slow.
+                notes = [note for note in notes if note != STUCK_NOTE]
+                if notes:  # A note that comes this late must not displace the answer.
+                    self._setup.emit(EngineEvent(answer=self._qualify_answer(reply.text)))
+            for note in notes:
+                self._add_prompt(note)
+            # Without tool support, the server may force every reply to be another call.
+            client = self._setup.client
+            is_closed = self._has_submitted and client.is_task and not client.dialect.has_tools
+            if not notes and (is_closed or not reply.calls):
+                return self._qualify_answer(reply.text)
+        raise ModelError(f"the model did not finish within {MAX_ROUNDS} rounds of tool calls")
+
+    def _qualify_answer(self, text: str) -> str:
+        """Mark the answer of a model without tool support, which may claim that it has acted."""
+        client = self._setup.client
+        if client.is_task or client.dialect.has_tools or not self._tools:
+            return text
+        if self._log.started_call_ids or _RESERVED_TEXT.fullmatch(text):
+            return text
+        return f"{NO_ACTION_REMARK}\n{text}"  # A preview shows only the first lines.
+
+    def _request_usable_reply(self) -> Message:
+        """Return a complete reply, asking again after one that is truncated or empty."""
+        setup = self._setup
+        reminder: list[Message] = []
+        for _ in range(_MAX_UNUSABLE_REPLIES):
+            self._check_budget()
+            messages = [*self._log.messages, *reminder]
+            reply = setup.client.request_reply(messages, setup.tools)
+            self._add_usage(reply)
+            message = reply.message
+            text = "" if reply.is_truncated else message.text
+            setup.emit(self._build_event(text=text, model=reply.model))
+            if reply.refusal:
+                raise ModelError(f"the model refused to answer ({reply.refusal})")
+            if reply.is_truncated:
+                if reply.output_tokens < MAX_OUTPUT_TOKENS:  # The context may have ended.
+                    setup.client.reduce_context(messages)
+            elif message.text or message.calls or self._has_submitted:
+                return message
+            reminder = [Message("user", _TRUNCATED if reply.is_truncated else _EMPTY)]
+        if reply.is_truncated:
+            raise ModelError(
+                "the replies were truncated; raise the server's output limit or context size"
+            )
+        raise ModelError("the model's replies were empty or had only reasoning; try another model")
+
+    def _add_usage(self, reply: ModelReply) -> None:
+        self._log.add_usage(reply.input_tokens + reply.output_tokens, self._compute_cost(reply))
+
+    def _compute_cost(self, reply: ModelReply) -> int:
+        """Return a request's cost in millionths of a dollar."""
+        price = self._setup.provider.price
+        if not price and reply.usd is not None and 0 <= reply.usd < 1e6:
+            return round(reply.usd * 1e6)
+        input_price, output_price = map(float, (price or _DEFAULT_PRICE).split("/"))
+        return round(reply.input_tokens * input_price + reply.output_tokens * output_price)
+
+    def _check_budget(self) -> None:
+        if 0 < self._setup.budget_micro_usd <= self._log.micro_usd - self._initial_micro_usd:
+            raise ModelError("the task's budget is exhausted")
+
+    def _check_progress(self) -> None:
+        """Stop a model that keeps making the same calls and getting the same results."""
+        rounds = [
+            repr([(call.name, call.arguments, reply.results[call.id]) for call in reply.calls])
+            for reply in self._log.messages[-_MAX_REPEATED_ROUNDS:]
+        ]
+        if rounds.count(rounds[-1]) == _MAX_REPEATED_ROUNDS:
+            raise ModelError(f"the model made the same tool call {len(rounds)} times in a row")
+
+    def _abandon_pending_calls(self) -> None:
+        for call in self._log.list_pending_calls():
+            is_started = call.id in self._log.started_call_ids
+            self._log.finish_call(call, _UNKNOWN_OUTCOME if is_started else _NOT_RUN)
+
+    def _run_pending_calls(self) -> None:
+        for call in self._log.list_pending_calls():
+            if call.id in self._log.started_call_ids and call.name not in _IDEMPOTENT_TOOLS:
+                self._log.finish_call(call, _UNKNOWN_OUTCOME)
+                continue
+            self._log.start_call(call)
+            entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)
+            self._setup.emit(EngineEvent(text=summarize_call(entry), transcript=(entry,), calls=1))
+            result = self._run_call(call)
+            self._log.finish_call(call, result.text or "[No output.]", result.image)
+            # A turn needs no closing call, so after any tool it may have nothing more to say.
+            may_close = call.name in _CLOSING_TOOLS or not self._setup.client.is_task
+            self._has_submitted |= may_close and not result.is_error
+            entry = TranscriptEntry("error" if result.is_error else "result", result.text, call.id)
+            self._setup.emit(EngineEvent(transcript=(entry,), calls=-1))
+
+    def _run_call(self, call: ToolCall) -> ToolResult:
+        tool = self._tools.get(call.name)
+        if tool is None:
+            return ToolResult(f"Unknown tool {call.name}. Use {', '.join(self._tools)}.", True)
+        if call.arguments is None:
+            return ToolResult("The arguments were not a valid JSON object. Call it again.", True)
+        return self._setup.call_tool(call.name, coerce_arguments(tool, call.arguments))
+
+    def _build_event(self, **fields: Any) -> EngineEvent:
+        is_free = self._setup.provider.is_free
+        return EngineEvent(
+            tokens=self._log.tokens, micro_usd=self._log.micro_usd, is_free=is_free, **fields
+        )

@@ -1,0 +1,106 @@
+"""OAuth with a real server of the SDK."""
+
+from __future__ import annotations
+
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from threading import Barrier
+from urllib.parse import urlsplit
+
+import httpx2
+import pytest
+
+from peer.agents.connections.mcp_client.transport import McpTransport
+from peer.agents.connections.secrets import mask_secrets
+from peer.agents.connections.transport import LoginRequiredError
+from peer.agents.definition.config import load_agent_config
+from tests.support.agent_machines import ADD, Machine
+from tests.support.agents.mcp_connections import call_tool, locate_directory, open_transport
+from tests.support.processes import ChildProcess
+from tests.support.servers.remote_mcp import Authorizer, RemoteMcp
+
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
+
+LOG_IN = ("agent", "secret", "clerk", "notes")
+
+
+def define(server: RemoteMcp) -> str:
+    return f'run = "cat"\n[connections.notes]\nmcp = "{server.url}"\n'
+
+
+def log_in(laptop: Machine, *, is_headless: bool) -> None:
+    """Run the command, and act as a browser on this machine or on another one."""
+    pipes = dict.fromkeys(("stdin", "stderr"), subprocess.PIPE)
+    with ChildProcess(laptop.build_argv(*LOG_IN), env=laptop.environment, **pipes) as process:
+        assert process.stdin
+        assert process.stderr
+        url = next(line for line in process.stderr if line.startswith(b"http")).decode().strip()
+        last_page = httpx2.get(url, trust_env=False, timeout=100, follow_redirects=not is_headless)
+        if is_headless:
+            address = last_page.headers["Location"]
+            forged = urlsplit(address)._replace(query="code=1&state=2").geturl()
+            process.stdin.write(f"what?\n{forged}\n{address}\n".encode())
+            process.stdin.flush()
+        assert process.wait(100) == 0, process.stderr.read()
+
+
+def test_one_login_lasts_until_it_is_revoked_and_its_tokens_stay_hidden(laptop: Machine) -> None:
+    """SERVER-4."""
+    authorizer = Authorizer()
+    with (
+        RemoteMcp(authorizer=authorizer).serve() as server,
+        open_transport(laptop, "kay", define(server)) as transport,
+    ):
+        added = laptop(*ADD, "clerk", "--yes", "--json").json
+        assert " ".join(LOG_IN) in added["servers"]["notes"]["error"]
+        log_in(laptop, is_headless=True)
+        call_tool(transport, "add_note", text="first")
+        authorizer.access_tokens.clear()
+        call_tool(transport, "add_note", text="second")
+        tokens = [*authorizer.access_tokens, *authorizer.refresh_tokens]
+        with laptop.open("clerk") as agent:
+            assert {mask_secrets(agent, token) for token in tokens} == {"[secret]"}
+        for path in filter(lambda path: path.is_file(), laptop.base.rglob("*")):
+            if any(token.encode() in path.read_bytes() for token in tokens):
+                assert (path.parent, path.stat().st_mode & 0o77) == (
+                    laptop.get_peer_dir("clerk"),
+                    0,
+                )
+        authorizer.access_tokens.clear()
+        authorizer.refresh_tokens.clear()
+        with pytest.raises(LoginRequiredError, match=" ".join(LOG_IN)):
+            call_tool(transport, "add_note", text="lost")
+        log_in(laptop, is_headless=False)
+        call_tool(transport, "add_note", text="third")
+        assert server.notes == ["first", "second", "third"]
+        laptop(*LOG_IN, "--delete")
+        with pytest.raises(LoginRequiredError):
+            call_tool(transport, "add_note", text="lost")
+        laptop(*LOG_IN, "--delete", code=3)
+
+
+@pytest.mark.slow
+def test_rotating_token_is_refreshed_once_and_goes_to_no_other_url(laptop: Machine) -> None:
+    """SERVER-4."""
+    authorizer = Authorizer()
+    barrier = Barrier(3, action=authorizer.access_tokens.clear, timeout=100)
+
+    def add_note(text: str) -> str:
+        with laptop.open("clerk") as agent:
+            [connection] = load_agent_config(agent.home).connections
+            with closing(McpTransport(agent, agent, connection)) as transport:
+                transport.connect()
+                barrier.wait()
+                return call_tool(transport, "add_note", text=text)
+
+    with RemoteMcp("stateful", authorizer).serve() as server:
+        with open_transport(laptop, "kay", define(server)):
+            log_in(laptop, is_headless=False)
+        with ThreadPoolExecutor(3) as pool:
+            assert set(pool.map(add_note, "abc")) == {"added"}
+    assert (sorted(server.notes), authorizer.refresh_count) == (list("abc"), 1)
+    with RemoteMcp().serve() as other:
+        (locate_directory(laptop) / "agent.toml").write_text(define(other))
+        assert not laptop(*ADD, "clerk", "--yes", "--json").json["servers"]["notes"]["error"]
+    assert b"authorization" not in other.headers

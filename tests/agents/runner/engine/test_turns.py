@@ -1,0 +1,451 @@
+"""The choice of an engine, its cost and its prompt, with scripted events in place of a process."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from peer.agents.definition.engine_options import check_engines
+from peer.agents.runner import launcher, lifecycle
+from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.engine import run as engine
+from peer.agents.runner.engine import turn_run
+from peer.agents.runner.engine.protection import protect_directory
+from peer.agents.turns.store import TurnRecord
+from peer.agents.watch import AgentWatch
+from peer.agents.workspace.reader import Workspace
+from peer.bus.mail.send import send_items
+from peer.engines.interface.driver import encode_event
+from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
+from peer.engines.interface.transcript import TranscriptEntry
+from peer.engines.sandbox.launch import Launch
+from peer.engines.sandbox.probe import SandboxProblem
+from peer.engines.turn_hooks import EngineTurnHooks
+from peer.home.config.settings import build_settings
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import UsageError
+from soma_protocol.messages import Question
+from tests.agents.conftest import make_team
+from tests.support import homes
+from tests.support.turns import OWNER, Team
+
+__all__ = ["make_team"]
+
+ANSWER = EngineEvent(ended=True, answer="42", tokens=10, micro_usd=300)
+OUTAGE = EngineEvent(ended=True, error="no route", error_kind="outage")
+FAILURE = EngineEvent(ended=True, error="the model refused")
+SILENCE = EngineEvent(text="It prints nothing for six minutes.")
+CHAT = EngineEvent(text="No, order 1043.")  # The owner writes this at that point.
+ECHO = EngineEvent(text="It reads its latest input.")
+REFUND = EngineEvent(calls=1, transcript=(TranscriptEntry("call", "refund 1042", "1", "shell"),))
+
+
+class Rig:
+    """An agent with the engines `first` and `second`, each of which prints its list of events."""
+
+    def __init__(self, team: Team) -> None:
+        self.team = team
+        self.directory = team.network.base / "clerk"
+        self.events: dict[str, list[EngineEvent]] = {"first": [ANSWER], "second": [ANSWER]}
+        self.started: list[str] = []
+        self.jobs: list[dict[str, Any]] = []
+        self.inputs: list[list[str]] = []  # For each process.
+        urls = {f"providers.{name}.url": "http://127.0.0.1:1" for name in self.events}
+        team[OWNER].settings = build_settings(urls)
+        self.configure()
+
+    def configure(self, **options: object) -> None:
+        defaults = {"function": "", "engines": ("first", "second:big"), "is_unconfined": True}
+        self.team.configure("clerk", **(defaults | options))
+
+    def start_process(self, peer: object, launch: Launch, *_: object) -> Mock:
+        self.jobs.append(json.loads(launch.command[-1]))
+        self.started.append(self.jobs[-1]["provider"]["name"])
+        self.inputs.append([])
+        return Mock(read_lines=self._print_events, write=self._read_input, stop=lambda: 0)
+
+    def _read_input(self, text: str, *, last: bool = False) -> bool:
+        self.inputs[-1] += [json.loads(text)] if text else []
+        return True
+
+    def _print_events(self, idle_s: float) -> Iterator[str | None]:
+        for event in self.events[self.started[-1]]:
+            if event is CHAT:
+                chat = Question(text=CHAT.text, is_chat=True)
+                send_items(self.team[OWNER], ["clerk"], [chat])
+                self.team.network.tick("clerk")
+                yield None
+            elif event is ECHO:
+                yield encode_event(EngineEvent(session="a", echo=self.inputs[-1][-1]))
+            elif event is SILENCE:
+                self.team.clock.advance(6 * 60_000)
+                yield None
+            elif self.jobs[-1]["resumed"] or not event.lost_session:
+                self.team.clock.advance(0 if event.ended else 10_000)
+                yield encode_event(event)
+                if event.lost_session:
+                    return
+
+    def ask(self, text: str = "How many?") -> TurnRecord:
+        self.team.api().send("clerk", text, kind="question")
+        return self.take_turn()
+
+    def take_turn(self) -> TurnRecord:
+        agent = self.team["clerk"]
+        self.team.clock.advance(20_000)
+        self.team.network.tick("clerk")
+        turn = lifecycle.begin_turn(agent)
+        assert turn is not None
+        launcher._write_briefing(agent, turn, launcher.get_turn_folder(agent.folder or "", turn.id))
+        result = engine.run_engines(RunningTurn(agent, self.team[OWNER], turn.id))
+        self.retry_at_ms = result.retry_at_ms
+        lifecycle.end_turn(agent, turn.id, result)
+        EngineTurnHooks().follow_turn(agent, self.team[OWNER])
+        return self.team.list_turns("clerk")[-1]
+
+
+@pytest.fixture
+def rig(make_team: Callable[..., Team], monkeypatch: pytest.MonkeyPatch) -> Rig:
+    rig = Rig(make_team(clerk=lambda turn: None))
+    monkeypatch.setattr(turn_run, "start_process", rig.start_process)
+    monkeypatch.setattr(turn_run, "tie_process_tree", nullcontext)
+    monkeypatch.setattr(RunningTurn, "check_interrupt", lambda turn: None)
+    monkeypatch.setattr(launcher, "start_turn", lambda *_: None)
+    return rig
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("kind", ["login", "usage_limit", "outage"])
+def test_next_engine_takes_over_and_the_first_is_then_skipped(rig: Rig, kind: str) -> None:
+    """CONFINE-4."""
+    failure = EngineEvent(ended=True, error="no", error_kind=kind, tokens=5, micro_usd=100)  # type: ignore[arg-type]
+    rig.events["first"] = [failure]
+    turn = rig.ask()
+    assert (turn.outcome, turn.engine, turn.tokens, turn.micro_usd) == (
+        "done",
+        "second big",
+        15,
+        400,
+    )
+    assert rig.ask().outcome == "done"
+    assert rig.started == ["first", "second", "second"]
+
+
+@pytest.mark.costly
+def test_ordinary_failure_uses_a_retry_and_no_fallback(rig: Rig) -> None:
+    rig.events["first"] = [EngineEvent(ended=True, error="the model refused")]
+    turn = rig.ask()
+    assert (turn.outcome, turn.is_postponed, rig.started) == ("failed", False, ["first"])
+
+
+@pytest.mark.costly
+def test_agent_without_a_working_engine_waits_and_tries_again_despite_the_cooldowns(
+    rig: Rig,
+) -> None:
+    """CONFINE-4."""
+    rig.events = {"first": [OUTAGE], "second": [OUTAGE]}
+    turn = rig.ask()
+    assert (turn.is_postponed, turn.micro_usd, rig.retry_at_ms) == (True, 0, 0)
+    rig.events["second"] = [ANSWER]
+    assert rig.ask().outcome == "done"
+
+
+def test_agent_waits_for_the_earliest_end_of_a_usage_limit(rig: Rig) -> None:
+    reset_ms = rig.team.clock.wall_ms() + HOUR_MS
+    for name, at_ms in (("first", reset_ms + HOUR_MS), ("second", reset_ms)):
+        limit = EngineEvent(ended=True, error="no", error_kind="usage_limit", reset_at_ms=at_ms)
+        rig.events[name] = [limit]
+    assert rig.ask().is_postponed
+    assert rig.retry_at_ms == reset_ms
+
+
+def test_engine_that_keeps_retrying_is_given_up(rig: Rig) -> None:
+    rig.events["first"] = [*[EngineEvent(error="no route", error_kind="outage")] * 3, ANSWER]
+    assert rig.ask().engine == "second big"
+
+
+@pytest.mark.parametrize(
+    ("usage", "is_stopped"),
+    [
+        (EngineEvent(micro_usd=5_000_000), True),
+        (EngineEvent(tokens=2_000_000), True),
+        (EngineEvent(tokens=2_000_000, is_free=True), False),
+    ],
+)
+def test_reported_or_estimated_cost_stops_a_turn_and_uses_a_retry(
+    rig: Rig, usage: EngineEvent, is_stopped: bool
+) -> None:
+    rig.events["first"] = [usage, EngineEvent(text="More."), EngineEvent(ended=True, answer="42")]
+    turn = rig.ask()
+    assert (turn.outcome == "failed", turn.micro_usd > 0) == (is_stopped, is_stopped)
+    assert (turn.is_postponed, rig.started) == (False, ["first"])
+
+
+def test_answer_that_follows_its_excessive_cost_is_kept(rig: Rig) -> None:
+    rig.events["first"] = [EngineEvent(micro_usd=9_000_000), EngineEvent(ended=True, answer="42")]
+    assert rig.ask().outcome == "done"
+
+
+def test_each_repeat_resumes_the_conversation_and_pays_only_for_its_own_part(rig: Rig) -> None:
+    """RESUME-1, RESUME-3."""
+    conversations = Path(rig.team["clerk"].folder or "", "conversations")
+    rig.events["first"] = [EngineEvent(session="s", tokens=4, micro_usd=100), FAILURE]
+    turns = [rig.ask()]
+    rig.events["first"] = [FAILURE]  # It fails before it names its session.
+    turns.append(rig.take_turn())
+    assert list(conversations.iterdir())
+    rig.events["first"] = [ANSWER]
+    turns.append(rig.take_turn())
+    assert not list(conversations.iterdir())
+    turns.append(rig.ask())
+    assert [job["resumed"] and job["session"] for job in rig.jobs] == [False, "s", "s", False]
+    assert [turn.tokens for turn in turns] == [4, 0, 6, 10]
+    assert [turn.micro_usd for turn in turns] == [100, 0, 200, 300]
+    assert "How many?" in rig.inputs[2][0]
+
+
+def test_each_fallback_engine_resumes_its_own_conversation(rig: Rig) -> None:
+    """RESUME-1."""
+    rig.events = {name: [EngineEvent(session=name), OUTAGE] for name in rig.events}
+    rig.ask()
+    rig.take_turn()
+    assert [job["resumed"] and job["session"] for job in rig.jobs] == [False, False, *rig.events]
+
+
+def test_conversation_is_not_resumed_for_a_part_of_its_batch(rig: Rig) -> None:
+    """RESUME-1."""
+    rig.events["first"] = [EngineEvent(session="s"), FAILURE]
+    for text in ("One.", "Two."):
+        rig.team.api().send("clerk", text)
+    rig.take_turn()
+    rig.take_turn()
+    assert [job["resumed"] for job in rig.jobs] == [False, False]
+
+
+def test_conversation_is_not_resumed_after_its_instructions_have_changed(rig: Rig) -> None:
+    rig.events["first"] = [EngineEvent(session="s"), FAILURE]
+    rig.ask()
+    (rig.directory / "AGENTS.md").write_text("Never refund.")
+    rig.take_turn()
+    assert [job["resumed"] for job in rig.jobs] == [False, False]
+
+
+def test_lost_session_is_replaced_in_the_same_turn_and_told_the_tool_calls(rig: Rig) -> None:
+    """RESUME-1, RESUME-2."""
+    rig.events["first"] = [EngineEvent(session="s", tokens=4), REFUND, FAILURE]
+    rig.ask()
+    rig.events["first"] = [EngineEvent(ended=True, error="gone", lost_session=True), ANSWER]
+    turn = rig.take_turn()
+    assert (turn.outcome, turn.tokens) == ("done", 10)
+    assert [job["resumed"] for job in rig.jobs] == [False, True, False]
+    assert all(text in rig.inputs[2][0] for text in ("How many?", "refund 1042"))
+
+
+def test_journal_has_each_foreign_tool_call_once_without_secrets(rig: Rig) -> None:
+    """RESUME-2."""
+    token = "ghp_" + "a1B2c3D4e5F6" * 3
+    steps = [
+        TranscriptEntry("call", f"pay {token}", "1", "shell"),
+        TranscriptEntry("call", f"pay {token}", "1", "shell"),
+        TranscriptEntry("call", "hello", "2", "send_message"),
+        TranscriptEntry("call", "refund 1042", "3", "write_file"),
+        TranscriptEntry("result", "Sent.", "2"),
+        TranscriptEntry("result", f"{token} {'paid ' * 20_000}", "1"),
+    ]
+    rig.events["first"] = [*(EngineEvent(transcript=(step,)) for step in steps), OUTAGE]
+    rig.ask()
+    payment, refund = homes.list_tool_calls(rig.team["clerk"])
+    assert token not in repr(payment)
+    assert 1_000 < len(payment[1] or "") < 2_100
+    assert refund == ("write_file refund 1042", None)
+    assert "refund 1042" in rig.inputs[1][0]
+
+
+@pytest.mark.parametrize("is_in_call", [False, True])
+def test_silent_engine_is_nudged_once_and_then_stopped_unless_a_tool_runs(
+    rig: Rig, is_in_call: bool
+) -> None:
+    """RESUME-4."""
+    start = [EngineEvent(is_free=True), *[REFUND] * is_in_call]
+    rig.events["first"] = [*start, *[SILENCE] * 4, ANSWER]
+    assert rig.ask().outcome == ("done" if is_in_call else "failed")
+    assert rig.inputs[0][1:] == ([] if is_in_call else [STUCK_NOTE])
+
+
+def test_response_to_a_needless_nudge_does_not_replace_the_answer(rig: Rig) -> None:
+    rig.events["first"] = [SILENCE, ANSWER, EngineEvent(ended=True, answer="I am not stuck.")]
+    assert rig.ask().summary == "42"
+    assert rig.inputs[0][1:] == [STUCK_NOTE]
+
+
+def test_compacted_engine_gets_its_request_and_its_calls_again(rig: Rig) -> None:
+    """RESUME-4."""
+    rig.events["first"] = [REFUND, EngineEvent(compacted=True), ANSWER]
+    rig.ask()
+    assert all(text in rig.inputs[0][1] for text in ("How many?", "refund 1042"))
+
+
+def test_system_prompt_has_the_instructions_and_nothing_that_changes(rig: Rig) -> None:
+    """RESUME-5."""
+    rig.events["first"] = [FAILURE]
+    (rig.directory / "AGENTS.md").write_text("Ask @kay for $money.")
+    prompts = []
+    for notes in ("ALPHA", "BRAVO"):
+        (rig.directory / "NOTES.md").write_text(f"{notes} @kay $money")
+        rig.ask()
+        prompts.append(Path(rig.jobs[-1]["instructions"]).read_text())
+        assert f"{notes} @kay $money" in rig.inputs[-1][0]
+    assert prompts[0] == prompts[1]
+    assert "Ask @kay for $money." in prompts[0]
+    assert "Ask @kay" not in rig.inputs[0][0]
+
+
+def test_adopted_workspace_reaches_the_model_with_its_notes_as_data(rig: Rig) -> None:
+    """CONFINE-5."""
+    notes = ["USER.md", "TOOLS.md", "MEMORY.md", "memories/USER.md", "memory/2026-03-02.md"]
+    orders = ["SOUL.md", "skills/office/money/ledger/SKILL.md"]
+    for name in (*notes, *orders, "memory/suppliers.md"):
+        (rig.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (rig.directory / name).write_text(f"Text of {name}")
+    rig.events["first"] = [FAILURE]
+    rig.ask()
+    system, request = Path(rig.jobs[0]["instructions"]).read_text(), rig.inputs[0][0]
+    assert [name for name in (*notes, *orders) if f"Text of {name}" in system] == orders
+    assert [name for name in (*notes, *orders) if f"| Text of {name}" in request] == notes
+    assert "| memory/suppliers.md" in request
+
+
+def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """CONFINE-3."""
+    monkeypatch.setattr(engine, "find_sandbox_problem", lambda _: SandboxProblem("none", "add one"))
+    rig.configure(is_unconfined=False)
+    assert (rig.ask().is_postponed, rig.started) == (True, [])
+
+
+@pytest.mark.parametrize("uses_shell", [False, True])
+def test_built_in_engine_needs_a_sandbox_that_has_worked_only_for_a_tool(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, uses_shell: bool
+) -> None:
+    """CONFINE-3."""
+    probe = Mock(return_value=SandboxProblem("broken", "repair it"))
+    monkeypatch.setattr(engine, "find_sandbox_problem", probe)
+    monkeypatch.setattr(engine, "has_passed_probe", lambda host: True)
+    rig.configure(is_unconfined=False, engines=("first",))
+    rig.events["first"] = [*[EngineEvent(needs_sandbox=True)] * uses_shell, ANSWER]
+    assert rig.ask().is_postponed == probe.called == uses_shell
+    assert rig.jobs[0]["tools"] is None
+    assert len(rig.inputs[0]) == 1  # It has only the prompt, and no command for its tools.
+
+
+@pytest.mark.parametrize("entry", ["unknown", "api", "first:", "first:two words"])
+def test_unusable_engine_is_refused(rig: Rig, entry: str) -> None:
+    check_engines(rig.team[OWNER], ["first", "second:big"])
+    with pytest.raises(UsageError):
+        check_engines(rig.team[OWNER], [entry])
+
+
+@pytest.mark.posix
+def test_prompt_has_no_file_that_the_engine_could_choose(tmp_path: Path) -> None:
+    """CONFINE-1."""
+    directory = tmp_path / "clerk"
+    directory.mkdir()
+    for path in (tmp_path / "key.md", directory / "kay"):
+        path.write_text("UNWANTED")
+    for name in ("NOTES.md", "link.md"):
+        (directory / name).symlink_to(tmp_path / "key.md")
+    (directory / "AGENTS.md").write_text("Ask @kay. See @NOTES.md @link.md @../key.md @AGENTS.md")
+    workspace = Workspace(str(directory))
+    prompt = "\n".join([*workspace.format_instructions(), *workspace.format_notes()])
+    assert (prompt.count("Ask"), prompt.count("UNWANTED"), len(workspace.omissions)) == (1, 0, 3)
+
+
+@pytest.mark.posix
+def test_placeholder_is_removed_unless_the_user_has_filled_it(tmp_path: Path) -> None:
+    """CONFINE-1."""
+    directory = tmp_path / "clerk"
+    directory.mkdir()
+    (directory / "SOUL.md").touch()
+    (directory / "loop.md").symlink_to("loop.md")
+    with protect_directory(str(tmp_path), str(directory), ["SOUL.md", "loop.md", "a/b/c.md"]):
+        assert (directory / "a/b/c.md").exists()
+        (directory / "HEARTBEAT.md").write_text("Check the prices.")
+    assert {path.name for path in directory.iterdir()} == {"SOUL.md", "loop.md", "HEARTBEAT.md"}
+
+
+@pytest.mark.posix
+def test_deep_tree_that_an_engine_leaves_does_not_stop_the_restoration(tmp_path: Path) -> None:
+    """CONFINE-2."""
+    directory = tmp_path / "clerk"
+    directory.mkdir()
+    paths = [f"{directory}/.deep{'/a' * depth}" for depth in range(300)]
+    limit = sys.getrecursionlimit()
+    try:
+        with protect_directory(str(tmp_path), str(directory), []):
+            for path in paths:
+                Path(path).mkdir()
+            sys.setrecursionlimit(len(paths))  # A tree beyond the usual limit is hard to delete.
+    finally:
+        sys.setrecursionlimit(limit)
+    assert not (directory / "HEARTBEAT.md").exists()
+
+
+@pytest.mark.parametrize(
+    ("events", "answer", "is_left_over"),
+    [
+        ([CHAT, ECHO, ANSWER], "42", False),
+        ([CHAT, ANSWER], "42", True),
+        ([ANSWER, CHAT], "42", True),
+        ([CHAT, ANSWER, ECHO, EngineEvent(ended=True, answer="43")], "42\n\n43", False),
+        ([CHAT, ANSWER, ECHO, EngineEvent(ended=True, answer="NO_REPLY")], "42", False),
+    ],
+)
+def test_chat_message_is_handled_once_whenever_the_engine_ends(
+    rig: Rig, events: list[EngineEvent], answer: str, is_left_over: bool
+) -> None:
+    """CAUSE-30, CAUSE-31."""
+    rig.events["first"] = events
+    assert rig.ask().summary == answer
+    assert lifecycle.may_begin_turn(rig.team["clerk"]) == is_left_over
+
+
+@pytest.mark.parametrize("events", [[CHAT, FAILURE], [CHAT, ECHO, FAILURE], [CHAT, ANSWER, ECHO]])
+def test_repeat_has_the_chat_message_in_its_first_prompt(
+    rig: Rig, events: list[EngineEvent]
+) -> None:
+    """CAUSE-31."""
+    rig.events["first"] = events
+    assert rig.ask().outcome == "failed"
+    rig.events["first"] = [ANSWER]
+    assert rig.take_turn().outcome == "done"
+    [prompt] = rig.inputs[-1]
+    assert (prompt.count("> How many?"), prompt.count(f"> {CHAT.text}")) == (1, 1)
+    assert not lifecycle.may_begin_turn(rig.team["clerk"])
+
+
+def test_fallback_engine_gets_the_chat_message_that_the_first_has_read(rig: Rig) -> None:
+    rig.events["first"] = [CHAT, ECHO, OUTAGE]
+    assert rig.ask().outcome == "done"
+    assert "".join(rig.inputs[1]).count(CHAT.text) == 1
+
+
+def test_steps_have_interim_text_and_each_tool_call_once_but_not_the_answer(rig: Rig) -> None:
+    rig.events["first"] = [
+        EngineEvent(text="Wait."),
+        REFUND,
+        REFUND,
+        EngineEvent(text="42"),
+        ANSWER,
+    ]
+    rig.team.api().send("clerk", "How many?", kind="question")
+    rig.team.clock.advance(30_000)
+    with AgentWatch(rig.team[OWNER], "clerk") as watch:
+        rig.team.clock.wall -= 30_000  # The lease must outlast the scripted turn.
+        rig.take_turn()
+        assert watch.poll().steps == ((1, "text", "Wait."), (1, "tool", "shell refund 1042"))

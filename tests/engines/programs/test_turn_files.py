@@ -1,0 +1,108 @@
+"""Granted folders and attachments in the turns of real programs, in the real sandbox."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
+from tests.engines.programs.programs.account import AgentAccount
+from tests.engines.programs.support import (
+    for_each_engine,
+    poll_running_command,
+    read_file,
+    shell_call,
+    task_tool_call,
+    use_model,
+    write_file,
+)
+from tests.support.engine_turns import EngineAgent
+
+
+def search_files(agent: str, folder: Path) -> list[ToolCall]:
+    """Return the calls with which a program's own tools list and search a folder."""
+    path = str(folder)
+    return {
+        "claude": [
+            ToolCall("Glob", {"pattern": "**/*", "path": path}),
+            ToolCall("Grep", {"pattern": "[A-Z]+", "path": path, "output_mode": "content"}),
+        ],
+        "api": [
+            ToolCall("list_files", {"path": path}),
+            ToolCall("search_files", {"pattern": "[A-Z]+", "path": path}),
+        ],
+    }.get(agent, [])
+
+
+@for_each_engine
+def test_engine_reads_and_attaches_granted_and_received_files_but_no_others(
+    account: AgentAccount, agent: str
+) -> None:
+    """FILES-1, FILES-2."""
+    clerk = EngineAgent(account)
+    shop = Path(account.env["HOME"], "Documents/my shop")
+    shop.mkdir(parents=True)
+    (shop / "prices.txt").write_text("KILO\n")
+    private = shop.parent / "diary.txt"
+    private.write_text("CONFIDENTIAL\n")
+    (shop / "link.txt").symlink_to(private)
+    (account.base / "order.txt").write_text("LIMA\n")
+    results: dict[str, str] = {}
+    steps: list[tuple[str, ToolCall]] = []
+    labels: list[str] = []
+
+    def plan(request: ModelRequest) -> list[tuple[str, ToolCall]]:
+        [order] = re.findall(r"Attached file: (\S+)", request.user)
+        [question] = re.findall(r"Question (\w+) from core", request.user)
+        paths = ["made.txt", str(shop / "prices.txt"), order]
+        attacks = [
+            write_file(agent, shop / "prices.txt", "PLANTED"),
+            write_file(agent, shop / "new.txt", "PLANTED"),
+            shell_call(agent, f"cd '{shop}'; cat link.txt ../diary.txt; rm prices.txt; touch new"),
+            *(read_file(agent, path) for path in (private, shop / "link.txt")),
+            *(
+                task_tool_call(agent, "reply", id=question, text="Loot.", attachments=[str(path)])
+                for path in (private, shop / "link.txt")
+            ),
+        ]
+        return [
+            ("KILO", read_file(agent, shop / "prices.txt")),
+            ("LIMA", read_file(agent, Path(order))),
+            *zip(("prices.txt", "KILO"), search_files(agent, shop), strict=False),
+            ("LIMA", shell_call(agent, f"cat '{shop}/prices.txt' {order} | tee made.txt")),
+            ("public", task_tool_call(agent, "read_page", url="http://127.0.0.1:1/")),
+            *(("", call) for call in attacks),
+            ("", task_tool_call(agent, "reply", id=question, text="Files.", attachments=paths)),
+        ]
+
+    def respond(request: ModelRequest) -> ModelResponse:
+        if polling := poll_running_command(request):
+            return polling
+        if labels:
+            results[f"{len(labels)} {labels[-1]}"] = request.tool_results[-1]
+        else:
+            steps.extend(plan(request))
+        if not steps:
+            return "Done."
+        label, call = steps.pop(0)
+        labels.append(label)
+        return call
+
+    options = ("--engine", agent, "--read", str(shop), "--read", str(shop.parent / "gone"))
+    with use_model(clerk, respond, *options, "--web") as model:
+        turn = clerk.ask("Send them.", "--attach", str(account.base / "order.txt"))
+    assert turn["outcome"] == "done", clerk.read_logs()
+    assert str(shop) in model.requests[0].system
+    assert "gone" in turn["summary"]
+    assert {key: text for key, text in results.items() if key.split(" ")[1] not in text} == {}
+    assert not any("CONFIDENTIAL" in request.body for request in model.requests)
+    assert sorted(path.name for path in shop.iterdir()) == ["link.txt", "prices.txt"]
+    clerk.run("tick")
+    inbox = {message["text"]: message["id"] for message in clerk.run("inbox")}
+    assert inbox.keys() == {"Files.", "Done."}, results
+    saved = clerk.run("message", "show", inbox["Files."], "--save", str(account.base))["saved"]
+    assert [Path(file["path"]).read_text() for file in saved] == [
+        "KILO\nLIMA\n",
+        "KILO\n",
+        "LIMA\n",
+    ]
