@@ -38,7 +38,7 @@ EXTRA_TESTS := tests/extensions/search/test_embedding.py tests/extensions/search
                tests/extensions/search/test_semantic_commands.py tests/registry/test_nats.py tests/interfaces/web/test_dashboard.py \
                tests/coding/sessions/test_mcp_server.py tests/extensions/a2a/test_a2a.py \
                tests/interfaces/mcp \
-               tests/extensions/chat/test_notifications.py
+               tests/channels/test_notifications.py
 
 LAB           := tests/windows/lab.sh
 WINDOWS_TESTS := tests/platform tests/protocol tests/home/storage tests/contract tests/windows \

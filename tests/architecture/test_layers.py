@@ -124,8 +124,8 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 
 # The importing module, the import to add to it, and the start of the broken contract's name.
 PLANTED = [
-    ("peer.interfaces.cli.errors", "peer.extensions.chat.settings", "Layers of the core"),
-    ("peer.coding.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
+    ("peer.interfaces.cli.errors", "peer.home.config.channel_settings", "Layers of the core"),
+    ("peer.coding.tasks.settings", "peer.home.config.channel_settings", "Layers of extensions"),
     ("peer.extensions.a2a.tokens", "peer.engines.settings", "Chat and A2A"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
@@ -331,9 +331,9 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/git_remote/mirror.py": {"open_mirror"},
     "peer/coding/tasks/git/command.py": {"_read_version"},
     "peer/coding/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
-    "peer/extensions/chat/jobs.py": {"_pings", "_started"},
+    "peer/service/tick/channels.py": {"_pings", "_started"},
     "peer/interfaces/web/agent.py": {"_read_copied_notes"},  # Keyed by a commit.
-    "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
+    "peer/channels/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
     "peer/agents/runner/launcher.py": {"_started"},
     "peer/agents/routines/checks.py": {"_started"},
     "peer/interfaces/web/pages.py": {"_load_templates"},

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from peer.bus.delivery.heartbeat_sections import load_sections, validate_sections
+from peer.channels.wire import TaskNotifier
 from peer.coding.sessions.wire import AnnouncedSession
 from peer.coding.tasks.wire.heartbeat import Capacity
 from peer.coding.tasks.wire.task_messages import (
@@ -28,7 +29,6 @@ from peer.coding.tasks.wire.task_messages import (
     TaskState,
     TaskSubmission,
 )
-from peer.extensions.chat.wire import TaskNotifier
 from peer.extensions.collective.wire.summary import Summary, Totals
 from peer.extensions.collective.wire.voting import Proposal, Vote
 from peer.home.item_kinds import list_item_kinds, load_stored_item, parse_extension_bodies

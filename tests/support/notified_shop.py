@@ -11,12 +11,12 @@ import pytest
 
 from peer import Peer
 from peer.agents.turn import TurnFunction, run_turn_in_process
-from peer.extensions.chat.scan import is_scan_due
-from peer.extensions.chat.sync import sync_notifications
+from peer.channels.scan import is_scan_due
 from peer.home.agent_facts import is_agent_home
 from peer.home.clock import SystemClock
 from peer.home.config.settings import load_settings
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.chat.sync import sync_notifications
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.copies import Shop
 from tests.support.servers.json_server import Response, serve_json
@@ -81,7 +81,7 @@ class NotifiedShop(Shop):
 @pytest.fixture
 def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NotifiedShop]:
     monkeypatch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
-    monkeypatch.setattr("peer.extensions.chat.jobs._start_module", lambda *_: None)
+    monkeypatch.setattr("peer.service.tick.channels._start_module", lambda *_: None)
     machines = NotifiedShop(create_laptop(tmp_path, monkeypatch))
     monkeypatch.setattr(SystemClock, "wall_ms", lambda _: machines.clock.wall)
     with closing(machines), serve_json(machines.respond) as (machines.url, _):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from peer.channels.notification import ChatHooks, Notification
 from peer.coding.sessions.storage.agent_sessions import AgentSessionStore
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.chat import ChatHooks, Notification
 
 
 class SessionChatHooks(ChatHooks):

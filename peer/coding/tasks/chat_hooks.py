@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from peer.channels.notification import Activity, ChatCommand, ChatHooks, Notification
 from peer.coding.tasks.chat import LABEL
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.chat import Activity, ChatCommand, ChatHooks, Notification
 from soma_protocol import DAY_MS
 
 _SUMMARIZE_TASKS = (

@@ -70,7 +70,7 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
 
 @pytest.mark.extensions("chat")
 def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: LocalPeer) -> None:
-    from peer.extensions.chat.news import list_notifications  # noqa: PLC0415
+    from peer.interfaces.chat.news import list_notifications  # noqa: PLC0415
 
     add_result(core, "tests_changed")
     [first] = list_notifications(core)

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-pytest.importorskip("peer.extensions.chat")
+pytest.importorskip("peer.channels")
 
 from peer.home import lock, marks
 from peer.home.clock import SystemClock

@@ -11,8 +11,8 @@ import pytest
 
 from peer import Turn
 from peer.agents.runner import launcher
-from peer.extensions.chat.sync import sync_notifications
 from peer.home.config.settings import build_settings
+from peer.interfaces.chat.sync import sync_notifications
 from tests.support.bots.memory import MemoryPhone
 from tests.support.bots.phone import ShownMessage
 from tests.support.turns import OWNER, Team

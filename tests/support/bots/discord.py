@@ -12,7 +12,7 @@ from typing import Any
 
 from aiohttp import web
 
-from peer.extensions.chat.wire import BotAccount
+from peer.channels.wire import BotAccount
 from tests.support.bots.phone import Origin, ShownMessage
 from tests.support.bots.server import Json, LocalServer, read_body
 

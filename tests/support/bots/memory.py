@@ -7,8 +7,8 @@ from typing import Any, Self
 
 import pytest
 
-from peer.extensions.chat.bots import accounts
-from peer.extensions.chat.bots.base import (
+from peer.channels.bots import accounts
+from peer.channels.bots.base import (
     Bot,
     Event,
     IncomingFile,
@@ -17,7 +17,7 @@ from peer.extensions.chat.bots.base import (
     SendError,
     clean_file_name,
 )
-from peer.extensions.chat.wire import BotAccount
+from peer.channels.wire import BotAccount
 from tests.support.bots.phone import Origin, Phone, ShownMessage
 
 

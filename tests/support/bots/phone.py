@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
-from peer.extensions.chat.wire import BotAccount
+from peer.channels.wire import BotAccount
 from tests.support.polling import wait_until
 
 Origin = Literal["owner", "stranger", "group"]  # "group" is the owner, writing in a group.

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
+from peer.channels.scan import is_scan_due
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.worker.loop import run_slot
-from peer.extensions.chat.scan import is_scan_due
-from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.chat.sync import sync_notifications
 from peer.home.config import settings
+from peer.home.config.channel_settings import TELEGRAM
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.chat.sync import sync_notifications
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks import submit

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.channels.notification import ChatCommand, quote_text
 from peer.coding.tasks.chat import LABEL
 from peer.coding.tasks.lifecycle.evidence import qualify_state
 from peer.coding.tasks.lifecycle.states import OPEN_STATES
@@ -15,7 +16,6 @@ from peer.coding.tasks.task_secrets import open_detector
 from peer.coding.tasks.views.tasks import describe_agent
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
-from peer.interfaces.chat import ChatCommand, quote_text
 from soma_protocol import DAY_MS
 
 _MAX_LISTED_TASKS = 20

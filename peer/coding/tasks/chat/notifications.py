@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from peer.channels.notification import Notification, build_item_notification, quote_text
 from peer.coding.tasks.chat import LABEL, stalls
 from peer.coding.tasks.chat.commands import format_task
 from peer.coding.tasks.lifecycle.evidence import qualify_state
@@ -28,7 +29,6 @@ from peer.coding.tasks.wire.task_messages import TaskRecord
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line, truncate
-from peer.interfaces.chat import Notification, build_item_notification, quote_text
 from peer.interfaces.views.models import ActionItem
 from peer.trust.members import is_steward, is_unowned
 from soma_protocol import DAY_MS

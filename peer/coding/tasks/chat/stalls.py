@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.channels.notification import find_notifiers
 from peer.coding.tasks.lifecycle.leases import MIN_LEASE_MS
 from peer.coding.tasks.lifecycle.states import OPEN_STATES
 from peer.coding.tasks.policy.notifiers import may_notify
@@ -18,7 +19,6 @@ from peer.coding.tasks.storage.standby import StandbyStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.progress import list_pending_tasks, list_progress_items
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.chat import find_notifiers
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.trust.members import is_own_machine
 

@@ -8,6 +8,7 @@ from typing import NamedTuple, NoReturn, cast
 
 import click
 
+from peer.channels.notification import find_notifiers
 from peer.coding.tasks.formatting.tasks import describe_task_state
 from peer.coding.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.coding.tasks.storage.store import TaskStore
@@ -17,7 +18,6 @@ from peer.coding.tasks.views.tasks import summarize_task
 from peer.coding.tasks.waiting import wait_for_start, wait_for_tasks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
-from peer.interfaces.chat import find_notifiers
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command

@@ -11,6 +11,7 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from peer.bus.mail.updates import send_update
+from peer.channels.notification import NotifierHooks
 from peer.coding.tasks.lifecycle import faults, updates
 from peer.coding.tasks.lifecycle.states import is_unaccepted
 from peer.coding.tasks.policy.notifiers import choose_notifiers
@@ -27,7 +28,6 @@ from peer.coding.tasks.wire.tasks import State
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.interfaces.chat import NotifierHooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import find_epoch
 from soma_protocol import canonical

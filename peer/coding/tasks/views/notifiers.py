@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.channels.notification import Notifiers
 from peer.coding.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel
-from peer.interfaces.chat import Notifiers
 from peer.trust.members import is_own_machine, is_steward, is_unowned
 from soma_protocol.records import record
 

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.bus.mail.updates import flush_outbox
+from peer.channels.notification import NotifierHooks
 from peer.coding.tasks.budgets import limits
 from peer.coding.tasks.dispatch import assign, assignee
 from peer.coding.tasks.dispatch.launcher import (
@@ -54,7 +55,6 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.processes.departure import DEPARTURE_REASON, is_departing
-from peer.interfaces.chat import NotifierHooks
 from peer.platform.sleep import SleepInhibitor
 from peer.trust.approvals.kinds import withdraw_obsolete_requests
 

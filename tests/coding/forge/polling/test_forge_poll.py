@@ -259,7 +259,7 @@ def test_failed_poll_is_shown_backs_off_and_loses_nothing(
     watcher: Watcher, error: Exception, state: str, severity: str
 ) -> None:
     """FORGE-35."""
-    from peer.extensions.chat.news import list_notifications  # noqa: PLC0415
+    from peer.interfaces.chat.news import list_notifications  # noqa: PLC0415
 
     watcher.label()
     watcher.forge.errors["*"] = error

@@ -542,7 +542,7 @@ def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHar
 def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
     harness: AcpHarness,
 ) -> None:
-    from peer.extensions.chat.news import list_notifications  # noqa: PLC0415
+    from peer.interfaces.chat.news import list_notifications  # noqa: PLC0415
 
     harness.save_setting("work.tools", "Edit")
     harness.agent.write_script([{"ask": build_command(f"make test{' ' * 2_000}; make deploy")}])

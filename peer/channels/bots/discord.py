@@ -1,0 +1,341 @@
+"""A client of Discord, through discord.py, whose event loop runs in a thread of its own.
+
+Messages are always read from the history of the private chat, so none is lost while the reader is
+down. The gateway only wakes the reader and brings interactions, and is opened by the first `wait`.
+
+An interaction must be answered within three seconds, which that thread does at once. The answer to
+a command from the menu repeats the command, and so puts it into the history. A press exists only in
+memory: if the reader is killed before it is handled, the buttons remain.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import logging
+import threading
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from http import HTTPStatus
+from typing import Any, TypeVar
+from urllib.request import getproxies, proxy_bypass
+
+import aiohttp
+import discord
+from discord.gateway import DiscordWebSocket
+from discord.http import Route
+from yarl import URL
+
+from peer.channels.bots.base import (
+    TIMEOUT_S,
+    UNUSABLE_MESSAGE,
+    UPLOAD_TIMEOUT_S,
+    WAIT_S,
+    Bot,
+    Event,
+    IncomingFile,
+    MessagePart,
+    PrivateMessage,
+    SendError,
+    clean_file_name,
+)
+from peer.channels.bots.discord_markup import format_content, restore_text
+from peer.channels.bots.markup import StyledText, count_units
+from peer.channels.wire import BotAccount
+from peer.home.clock import SystemClock
+
+T = TypeVar("T")
+
+_MAX_EVENTS = 100
+_MAX_ARGUMENT_CHARS = 900  # With its escapes, the repeated command must fit into a message.
+_UNPAIRED_HISTORY_S = 600  # A bot that was set up by hand must not act on its whole history.
+_MIN_SESSION_INTERVAL_MS = 120_000  # Discord revokes a token after 1,000 sessions in a day.
+_NEW_TOKEN = "get a new token, and run `peer config connect discord`"
+_REMEDIES: dict[int, str] = {
+    HTTPStatus.UNAUTHORIZED: _NEW_TOKEN,
+    HTTPStatus.FORBIDDEN: "share a server with the bot, and allow direct messages from it",
+}
+
+logging.getLogger("discord").propagate = False  # Its records may contain tokens.
+
+
+class _Client(discord.Client):
+    """A session that keeps what the gateway brings, and sets `news` if it is from the user."""
+
+    def __init__(self, account: BotAccount, news: threading.Event) -> None:
+        url = URL(account.url)
+        super().__init__(
+            intents=discord.Intents(dm_messages=True),
+            allowed_mentions=discord.AllowedMentions.none(),
+            max_messages=None,
+            max_ratelimit_timeout=TIMEOUT_S,
+            proxy=None if proxy_bypass(url.host or "") else getproxies().get(url.scheme),
+        )
+        self.presses: deque[tuple[int, str, int]] = deque(maxlen=_MAX_EVENTS)  # ID, data, message.
+        self.private_messages: deque[PrivateMessage] = deque(maxlen=_MAX_EVENTS)
+        self._owner = account.user
+        self._news = news
+
+    async def open_chat(self) -> discord.DMChannel:
+        return await self.create_dm(discord.Object(self._owner))
+
+    async def on_connect(self) -> None:
+        self._news.set()
+
+    async def on_message(self, message: discord.Message) -> None:
+        author = message.author
+        if not isinstance(message.channel, discord.DMChannel) or author.bot:
+            return
+        if not self._owner:
+            entry = PrivateMessage(str(message.id), str(author.id), author.name, message.content)
+            self.private_messages.append(entry)
+        elif str(author.id) == self._owner:
+            self._news.set()
+
+    async def on_interaction(self, interaction: discord.Interaction) -> None:
+        if str(interaction.user.id) != self._owner or not interaction.context.dm_channel:
+            return
+        data: Mapping[str, Any] = interaction.data or {}
+        if interaction.type is discord.InteractionType.component and interaction.message:
+            self.presses.append((interaction.id, data["custom_id"], interaction.message.id))
+            self._news.set()
+            await interaction.response.defer()
+        elif interaction.type is discord.InteractionType.application_command:
+            words = [f"/{data['name']}", *(str(each["value"]) for each in data.get("options", ()))]
+            content = format_content(StyledText(" ".join(words)))
+            await interaction.response.send_message(content, suppress_embeds=True)
+            self._news.set()
+
+
+class DiscordBot(Bot):
+    """A bot on Discord. A cursor holds the IDs of the last message and of the last press."""
+
+    token_help = (
+        "At https://discord.com/developers/applications, create an application.\n"
+        'On its page "Bot", press "Reset Token". It needs no privileged intent.'
+    )
+    max_text_units = 2_000
+    max_upload_bytes = 10 << 20
+    max_download_bytes = 50 << 20
+
+    def __init__(self, account: BotAccount) -> None:
+        super().__init__(account)
+        self._clock = SystemClock()
+        self._news = threading.Event()
+        self._client: _Client | None = None
+        self._gateway: asyncio.Task[None] | None = None
+        self._next_session_ms = 0
+        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        self._loop = self._runner.get_loop()
+        self._thread = threading.Thread(target=self._run_loop, daemon=True)
+        self._thread.start()
+
+    def measure_text(self, content: StyledText) -> int:
+        return count_units(format_content(content))
+
+    def send_part(self, part: MessagePart) -> None:
+        async def send(client: _Client) -> None:
+            view = discord.ui.View(timeout=None)
+            for label, data in part.buttons:
+                view.add_item(discord.ui.Button(label=label, custom_id=data))
+            view.stop()  # The library would otherwise keep it for callbacks.
+            file = part.file
+            files = [discord.File(io.BytesIO(file.content), file.name)] if file else []
+            chat = await client.open_chat()
+            text = format_content(part.content)
+            try:
+                await chat.send(text, files=files, view=view, suppress_embeds=True)
+            except discord.HTTPException as error:
+                refusals = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+                raise _convert_error(error, is_permanent=error.status in refusals) from None
+
+        self._call(send, UPLOAD_TIMEOUT_S if part.file else 2 * TIMEOUT_S)
+
+    def wait(self, cursor: str) -> None:
+        with suppress(SendError):
+            self._call(self._open_gateway)
+        self._news.wait(WAIT_S)
+
+    def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
+        async def remove(client: _Client) -> None:
+            chat = await client.open_chat()
+            await chat.get_partial_message(int(press.handle)).edit(view=None)
+
+        if remove_buttons:
+            with suppress(SendError):
+                self._call(remove)
+
+    def show_typing(self) -> None:
+        async def show(client: _Client) -> None:
+            await (await client.open_chat()).typing()
+
+        with suppress(SendError):
+            self._call(show)
+
+    def start_pairing(self, code: str) -> str:
+        async def start(client: _Client) -> str:
+            await self._open_gateway(client)
+            await client.wait_for("connect")
+            return (
+                "Add the bot to a server of yours, so that you can write to it:\n"
+                f"  https://discord.com/oauth2/authorize?client_id={client.application_id}"
+                f"&scope=bot\nThen send this code to {client.user} in a direct message:\n  {code}"
+            )
+
+        return self._call(start)
+
+    def list_private_messages(self) -> list[PrivateMessage]:
+        async def collect(client: _Client) -> list[PrivateMessage]:
+            await self._open_gateway(client)
+            return list(client.private_messages)
+
+        return self._call(collect)
+
+    def close(self) -> None:
+        if self._thread.is_alive():
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            self._thread.join()
+
+    def _locate_file(self, file: IncomingFile) -> str:
+        return file.handle
+
+    def _read_menu(self) -> dict[str, str]:
+        entries = self._call(lambda client: client.http.request(_route_menu(client, "GET")))
+        return {entry["name"]: entry["description"] for entry in entries}
+
+    def _write_menu(self, menu: Mapping[str, str]) -> None:
+        option = {
+            "type": discord.AppCommandOptionType.string.value,
+            "name": "text",
+            "description": "What follows the command",
+            "max_length": _MAX_ARGUMENT_CHARS,
+        }
+        contexts = discord.app_commands.AppCommandContext(dm_channel=True).to_array()
+        entries = [
+            {"name": name, "description": text, "options": [option], "contexts": contexts}
+            for name, text in menu.items()
+        ]
+        self._call(lambda client: client.http.request(_route_menu(client, "PUT"), json=entries))
+
+    def _fetch_events(self, cursor: str) -> list[Event]:
+        self._news.clear()
+        position = self._parse_cursor(cursor)
+        start = position or (self._find_start(), 0)
+        events = self._call(lambda client: self._read_history(client, *start))
+        if events or position or self.account.start:
+            return events
+        return [self._build_event(0, start)]  # Its cursor keeps the start from moving on.
+
+    def _find_start(self) -> int:
+        recently = datetime.fromtimestamp(self._clock.wall_ms() / 1000 - _UNPAIRED_HISTORY_S, UTC)
+        return int(self.account.start or discord.utils.time_snowflake(recently))
+
+    async def _read_history(self, client: _Client, message_id: int, press_id: int) -> list[Event]:
+        chat = await client.open_chat()
+        history = chat.history(limit=_MAX_EVENTS, after=discord.Object(message_id))
+        messages = {message.id: message async for message in history}
+        presses = {press[0]: press for press in client.presses if press[0] > press_id}
+        if len(messages) == _MAX_EVENTS:
+            self._news.set()
+        events = []
+        for number in sorted([*messages, *presses]):
+            if number in messages:
+                message_id = number
+                event = self._build_event(number, (message_id, press_id))
+                events.append(self._parse_message(event, messages[number], chat.me.id))
+            else:
+                press_id, data, shown_id = presses[number]
+                event = self._build_event(number, (message_id, press_id))
+                events.append(event._replace(button_data=data, handle=str(shown_id)))
+        return events
+
+    def _parse_message(self, event: Event, message: discord.Message, bot_id: int) -> Event:
+        owner_id, origin = int(self.account.user), message.interaction_metadata
+        if message.type is discord.MessageType.chat_input_command:
+            is_own = message.author.id == bot_id and origin and origin.user.id == owner_id
+            return event._replace(text=restore_text(message.content)) if is_own else event
+        if message.author.id != owner_id or message.is_system():
+            return event
+        sources: list[discord.Message | discord.MessageSnapshot] = [message]
+        sources += message.message_snapshots
+        text = "\n".join(source.content for source in sources if source.content)
+        files = tuple(
+            IncomingFile(clean_file_name(file.filename), file.size, file.url)
+            for source in sources
+            for file in source.attachments
+        )
+        if not (text.strip() or files):
+            return event._replace(refusal=UNUSABLE_MESSAGE)
+        original = message.reference and message.reference.resolved
+        if isinstance(original, discord.Message) and original.author.id == bot_id:
+            event = event._replace(replied_text=restore_text(original.content))
+        return event._replace(text=text, files=files, is_forwarded=len(sources) > 1)
+
+    async def _open_gateway(self, client: _Client) -> None:
+        """Start a session unless one is running. The library resumes one that is interrupted."""
+        now_ms = self._clock.monotonic_ms()
+        if (self._gateway and not self._gateway.done()) or now_ms < self._next_session_ms:
+            return
+        gateway = await client.http.request(Route("GET", "/gateway"))
+        DiscordWebSocket.DEFAULT_GATEWAY = URL(gateway["url"])
+        self._next_session_ms = now_ms + _MIN_SESSION_INTERVAL_MS
+        self._gateway = asyncio.create_task(client.connect())
+        # Unless its error is retrieved, asyncio logs it. The next `wait` starts another session.
+        self._gateway.add_done_callback(lambda task: task.cancelled() or task.exception())
+
+    async def _log_in(self) -> _Client:
+        Route.BASE = self.account.url.rstrip("/")  # The library has no option for it.
+        if self._client is None or self._client.is_closed():
+            client = _Client(self.account, self._news)
+            try:
+                await client.login(self.account.token)
+                self._client = client
+            finally:
+                if self._client is not client:
+                    await client.close()
+        return self._client
+
+    def _run_loop(self) -> None:
+        with self._runner:
+            self._loop.run_forever()
+            if self._client:
+                self._runner.run(self._client.close())
+
+    def _call(self, action: Callable[[_Client], Awaitable[T]], timeout_s: int = 2 * TIMEOUT_S) -> T:
+        """Run an action in the event loop, and wait for it."""
+
+        async def run() -> T:
+            async with asyncio.timeout(timeout_s):
+                return await action(await self._log_in())
+
+        try:
+            return asyncio.run_coroutine_threadsafe(run(), self._loop).result()
+        except discord.LoginFailure:
+            raise SendError("Discord does not accept the token", _NEW_TOKEN) from None
+        except discord.RateLimited as error:
+            wait_ms = round(error.retry_after * 1000)
+            raise SendError("the server returned HTTP 429", retry_after_ms=wait_ms) from None
+        except discord.HTTPException as error:
+            raise _convert_error(error) from None
+        except (OSError, aiohttp.ClientError) as error:
+            raise SendError(f"the server could not be reached ({type(error).__name__})") from None
+        except (discord.DiscordException, LookupError, TypeError, ValueError):
+            raise SendError("the server at discord.url did not answer like Discord") from None
+
+
+def _route_menu(client: _Client, method: str) -> Route:
+    return Route(method, "/applications/{id}/commands", id=client.application_id)
+
+
+def _convert_error(error: discord.HTTPException, *, is_permanent: bool = False) -> SendError:
+    """Describe an error by its numbers, because its text may repeat the request."""
+    code = f" (Discord's error {error.code})" if error.code else ""
+    wait_s = error.response.headers.get("Retry-After", "")
+    return SendError(
+        f"the server returned HTTP {error.status}{code}",
+        _REMEDIES.get(error.status, ""),
+        retry_after_ms=1000 * int(wait_s) if wait_s.isdecimal() else 0,
+        is_permanent=is_permanent,
+    )

@@ -1,0 +1,344 @@
+"""A client of Telegram's Bot API, with long polling.
+
+Telegram keeps an update for a day, or until a request names a later one. Styles are sent as
+entities, so Telegram parses no markup.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import mimetypes
+from collections.abc import Mapping
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
+
+from peer.channels.bots.base import (
+    PAIRING_MESSAGE,
+    TIMEOUT_S,
+    UNUSABLE_MESSAGE,
+    UPLOAD_TIMEOUT_S,
+    WAIT_S,
+    Bot,
+    Event,
+    IncomingFile,
+    MessagePart,
+    OutgoingFile,
+    PrivateMessage,
+    SendError,
+    clean_file_name,
+)
+from peer.channels.bots.markup import count_units
+from peer.channels.wire import BotAccount
+from peer.home.clock import SystemClock, sleep_ms
+from peer.home.http import HttpRequestError, HttpResponse, send_request
+from peer.home.text import one_line
+from soma_protocol import DAY_MS
+
+Json = dict[str, Any]
+
+# Apps split a text at this many UTF-16 code units, or at a break in the second half of them.
+_SPLIT_UNITS = 4_096
+_MAX_PART_GAP_S = 5
+_PART_WAIT_MS = 2_000
+_PAIRING_WAIT_MS = 5_000
+_MIN_POLL_INTERVAL_MS = 250  # For a server that does not hold a request.
+_POLL_RETRY_MS = 5_000
+_MAX_RATE_WAIT_MS = 5_000
+_MAX_UPDATES = 100
+# After a week without updates, their numbers start anew. No update is kept for this long.
+_MAX_CURSOR_AGE_DAYS = 3
+_UPDATE_KINDS = ("message", "edited_message", "callback_query")
+_FILE_KINDS = ("document", "photo", "video", "audio", "voice", "video_note")
+_FOREIGN_MARKS = frozenset(("forward_origin", "forward_date", "forward_from", "via_bot"))
+_REMEDIES: dict[int, str] = {
+    HTTPStatus.UNAUTHORIZED: "get a new token, and run `peer config connect telegram`",
+    HTTPStatus.FORBIDDEN: "unblock the bot in Telegram",
+    HTTPStatus.CONFLICT: "stop the other program that reads this bot, or use a new bot",
+}
+
+
+class TelegramBot(Bot):
+    """A bot on Telegram. A cursor holds the number of the next update, and the day of the last."""
+
+    token_help = (
+        "In Telegram, open https://t.me/BotFather and send /newbot.\n"
+        "After you have named the bot, you get its token."
+    )
+    max_text_units = 4_096
+    max_upload_bytes = 47 << 20  # Below 50 MB.
+    max_download_bytes = 20 << 20
+
+    def __init__(self, account: BotAccount) -> None:
+        super().__init__(account)
+        self._clock = SystemClock()
+        self._awaited: dict[str, list[Json]] = {}  # The result of the last wait, by its cursor.
+
+    def send_part(self, part: MessagePart) -> None:
+        text, spans = part.content
+        fields: Json = {"chat_id": self.account.user}
+        if part.buttons:
+            row = [{"text": label, "callback_data": data} for label, data in part.buttons]
+            fields["reply_markup"] = {"inline_keyboard": [row]}
+        if part.file:
+            self._call("sendDocument", part.file, caption=text, **fields)
+            return
+        if spans:
+            fields["entities"] = [
+                {
+                    "type": style,
+                    "offset": count_units(text[:start]),
+                    "length": count_units(text[start:end]),
+                }
+                for start, end, style in spans
+            ]
+        # Through a preview, an agent without a network could make Telegram fetch any address.
+        self._call("sendMessage", text=text, link_preview_options={"is_disabled": True}, **fields)
+
+    def wait(self, cursor: str) -> None:
+        earliest_ms = self._clock.monotonic_ms() + _MIN_POLL_INTERVAL_MS
+        try:
+            updates = self._fetch_updates(self._get_offset(cursor), timeout=WAIT_S)
+        except SendError as error:
+            sleep_ms(min(error.retry_after_ms or _POLL_RETRY_MS, WAIT_S * 1000))
+            return
+        self._awaited = {cursor: updates}
+        if not updates:
+            sleep_ms(max(earliest_ms - self._clock.monotonic_ms(), 0))
+
+    def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
+        message_id, _, query_id = press.handle.partition(" ")
+        with suppress(SendError):
+            self._call("answerCallbackQuery", callback_query_id=query_id)
+        if remove_buttons:
+            with suppress(SendError):
+                self._call(
+                    "editMessageReplyMarkup",
+                    chat_id=self.account.user,
+                    message_id=int(message_id),
+                    reply_markup={"inline_keyboard": []},
+                )
+
+    def show_typing(self) -> None:
+        with suppress(SendError):
+            self._request("sendChatAction", {"chat_id": self.account.user, "action": "typing"})
+
+    def start_pairing(self, code: str) -> str:
+        name = _get_text(self._call("getMe"), "username")
+        if _get(self._call("getWebhookInfo"), "url"):
+            raise SendError("another program gets this bot's messages by webhook", "use a new bot")
+        return (
+            f"Open this link, and press Start:\n  https://t.me/{name}?start={code}\n"
+            f"Or send this code to @{name}:\n  {code}"
+        )
+
+    def list_private_messages(self) -> list[PrivateMessage]:
+        updates = self._fetch_updates(0)  # This deletes nothing, since the pairing may be given up.
+        if len(updates) >= _MAX_UPDATES:
+            updates += self._fetch_updates(updates[-1]["update_id"] + 1)
+        messages = []
+        for update in updates:
+            message = update.get("message", {})
+            if (user := _get_private_user(message)) and _FOREIGN_MARKS.isdisjoint(message):
+                name, text = _get_text(message, "from", "first_name"), _get_text(message, "text")
+                messages.append(PrivateMessage(str(update["update_id"]), user, name, text))
+        return messages
+
+    def close(self) -> None:
+        self._awaited.clear()
+
+    def _locate_file(self, file: IncomingFile) -> str:
+        path = _get_text(self._call("getFile", file_id=file.handle), "file_path")
+        return path and f"{self.account.url.rstrip('/')}/file/bot{self.account.token}/{quote(path)}"
+
+    def _read_menu(self) -> dict[str, str]:
+        entries = self._call("getMyCommands")
+        if not isinstance(entries, list):
+            return {}
+        return {_get_text(each, "command"): _get_text(each, "description") for each in entries}
+
+    def _write_menu(self, menu: Mapping[str, str]) -> None:
+        entries = [{"command": name, "description": text} for name, text in menu.items()]
+        self._call("setMyCommands", commands=entries)
+
+    def _get_offset(self, cursor: str) -> int:
+        first = (int(self.account.start or -1) + 1, self.account.paired_at // DAY_MS)
+        offset, day = self._parse_cursor(cursor) or first
+        return offset if self._clock.wall_ms() // DAY_MS - day <= _MAX_CURSOR_AGE_DAYS else 0
+
+    def _fetch_updates(self, offset: int, **fields: Any) -> list[Json]:
+        updates = self._call("getUpdates", offset=offset, allowed_updates=_UPDATE_KINDS, **fields)
+        if not isinstance(updates, list):
+            raise SendError("the server at telegram.url did not answer like Telegram")
+        return [update for update in updates if isinstance(_get(update, "update_id"), int)]
+
+    def _fetch_events(self, cursor: str) -> list[Event]:
+        offset = self._get_offset(cursor)
+        updates = self._awaited.pop(cursor, None) or self._fetch_updates(offset)
+        events, open_part = self._join_updates(updates)
+        if any(PAIRING_MESSAGE.fullmatch(event.text) for event in events):
+            sleep_ms(_PAIRING_WAIT_MS)  # The next request would take the code from its machine.
+        awaited_part = None
+        while open_part and open_part != awaited_part:
+            awaited_part = open_part
+            sleep_ms(_PART_WAIT_MS)
+            events, open_part = self._join_updates(self._fetch_updates(offset))
+        return events
+
+    def _join_updates(self, updates: list[Json]) -> tuple[list[Event], Json | None]:
+        """Join split texts and albums. Also return the last message if more of it may follow."""
+        events: list[Event] = []
+        open_part = None
+        for update in updates:
+            event, message = self._parse_update(update), update.get("message", {})
+            if open_part and not event.has_content:  # A stranger cannot cut a text in two.
+                events[-1] = events[-1]._replace(cursor=event.cursor)
+                continue
+            if open_part and _is_continuation(open_part, message):
+                # An app that splits at a break drops the break.
+                is_full = count_units(_get_text(open_part, "text")) >= _SPLIT_UNITS
+                first = events.pop()
+                text = ("" if is_full else "\n").join(filter(None, [first.text, event.text]))
+                files = (*first.files, *event.files)
+                event = first._replace(cursor=event.cursor, text=text, files=files)
+            events.append(event)
+            open_part = message if (event.text or event.files) and _may_continue(message) else None
+        return events, open_part
+
+    def _parse_update(self, update: Json) -> Event:
+        number, user = update["update_id"], self.account.user
+        event = self._build_event(number, (number + 1, self._clock.wall_ms() // DAY_MS))
+        match update:
+            case {"message": message} if _get_private_user(message) == user:
+                return _parse_message(event, message)
+            case {"edited_message": message} if _get_private_user(message) == user:
+                refusal = "Nothing was done: edits are ignored. Send a new message."
+                return event if "location" in message else event._replace(refusal=refusal)
+            case {"callback_query": {"from": sender, "message": {"chat": chat}} as query} if (
+                _get_private_user({"from": sender, "chat": chat}) == user
+            ):
+                handle = f"{_get_number(query, 'message', 'message_id')} {query.get('id')}"
+                return event._replace(button_data=_get_text(query, "data"), handle=handle)
+        return event
+
+    def _call(self, method: str, file: OutgoingFile | None = None, **fields: Any) -> Any:
+        """Return the result of a method, after waiting out short rate limits."""
+        waited_ms = 0
+        while True:
+            try:
+                return self._request(method, fields, file)
+            except SendError as error:
+                waited_ms += error.retry_after_ms
+                if not error.retry_after_ms or waited_ms > _MAX_RATE_WAIT_MS:
+                    raise
+                sleep_ms(error.retry_after_ms)
+
+    def _request(self, method: str, fields: Json, file: OutgoingFile | None = None) -> Any:
+        url = f"{self.account.url.rstrip('/')}/bot{self.account.token}/{method}"
+        try:
+            if file:
+                response = send_request(url, *_encode_form(fields, file), UPLOAD_TIMEOUT_S)
+            else:
+                response = send_request(url, fields, {}, TIMEOUT_S)
+        except HttpRequestError as error:
+            raise SendError(str(error)) from None
+        body = None
+        with suppress(ValueError):
+            body = json.loads(response.text)
+        if response.status >= HTTPStatus.MULTIPLE_CHOICES or _get(body, "ok") is False:
+            raise self._build_error(response, body)
+        return _get(body, "result")
+
+    def _build_error(self, response: HttpResponse, body: object) -> SendError:
+        status = _get_number(body, "error_code") or response.status
+        reason = _get_text(body, "description").replace(self.account.token, "TOKEN")
+        reason = one_line(response.redact(reason), 200)
+        is_refused = status in (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+        return SendError(
+            f"the server returned HTTP {status}" + (f" ({reason})" if reason else ""),
+            _REMEDIES.get(status, ""),
+            retry_after_ms=1000 * _get_number(body, "parameters", "retry_after"),
+            # A wrong `telegram.chat` has no code of its own.
+            is_permanent=is_refused and "chat not found" not in reason,
+        )
+
+
+def _get(value: object, *path: str) -> object:
+    for key in path:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value
+
+
+def _get_text(value: object, *path: str) -> str:
+    text = _get(value, *path)
+    return text.encode(errors="replace").decode() if isinstance(text, str) else ""
+
+
+def _get_number(value: object, *path: str) -> int:
+    number = _get(value, *path)
+    return max(number, 0) if isinstance(number, int) else 0
+
+
+def _get_private_user(message: object) -> str:
+    """Return the ID of the user who wrote a message in their own private chat, or else ""."""
+    chat = _get_number(message, "chat", "id")  # Only a private chat has a positive ID.
+    is_private = chat and _get(message, "chat", "type") in ("private", None)
+    return str(chat) if is_private and _get(message, "from", "id") in (chat, None) else ""
+
+
+def _parse_message(event: Event, message: Json) -> Event:
+    text = _get_text(message, "text") or _get_text(message, "caption")
+    files = _list_files(message)
+    if not (text.strip() or files):
+        return event if "pinned_message" in message else event._replace(refusal=UNUSABLE_MESSAGE)
+    original = message.get("reply_to_message", {})
+    if _get(original, "from", "is_bot") is True and _FOREIGN_MARKS.isdisjoint(original):
+        replied_text = _get_text(original, "text") or _get_text(original, "caption")
+        event = event._replace(replied_text=replied_text)
+    is_forwarded = not _FOREIGN_MARKS.isdisjoint(message)
+    return event._replace(text=text, files=files, is_forwarded=is_forwarded)
+
+
+def _list_files(message: Json) -> tuple[IncomingFile, ...]:
+    for kind in _FILE_KINDS:
+        entry = message.get(kind)
+        if isinstance(entry, list):  # The sizes of a photo.
+            entry = max(reversed(entry), key=lambda size: _get_number(size, "width"), default=None)
+        if handle := _get_text(entry, "file_id"):
+            suffix = {"photo": ".jpg", "voice": ".ogg", "video_note": ".mp4"}.get(kind)
+            suffix = suffix or mimetypes.guess_extension(_get_text(entry, "mime_type")) or ""
+            default_name = f"{kind}-{_get_number(message, 'message_id')}{suffix}"
+            name = clean_file_name(_get_text(entry, "file_name") or default_name)
+            return (IncomingFile(name, _get_number(entry, "file_size"), handle),)
+    return ()
+
+
+def _may_continue(message: Json) -> bool:
+    is_long = count_units(_get_text(message, "text")) >= _SPLIT_UNITS // 2
+    return is_long or "media_group_id" in message
+
+
+def _is_continuation(previous: Json, message: Json) -> bool:
+    if _FOREIGN_MARKS.isdisjoint(previous) != _FOREIGN_MARKS.isdisjoint(message):
+        return False
+    if "media_group_id" in previous:
+        return bool(previous["media_group_id"] == message.get("media_group_id"))
+    gap_s = _get_number(message, "date") - _get_number(previous, "date")
+    return "text" in message and gap_s <= _MAX_PART_GAP_S
+
+
+def _encode_form(fields: Json, file: OutgoingFile) -> tuple[bytes, dict[str, str]]:
+    """Return the body and the headers of an upload (RFC 7578). The file's name must be clean."""
+    parts = {}
+    for name, value in fields.items():
+        text = value if isinstance(value, str) else json.dumps(value)
+        parts[f'name="{name}"'] = text.encode(errors="replace")
+    parts[f'name="document"; filename="{file.name}"'] = file.content
+    boundary = hashlib.sha256(b"".join(parts.values())).hexdigest()  # No part can contain it.
+    lines = []
+    for names, content in parts.items():
+        lines += [f"--{boundary}\r\nContent-Disposition: form-data; {names}\r\n".encode(), content]
+    body = b"\r\n".join([*lines, f"--{boundary}--\r\n".encode()])
+    return body, {"Content-Type": f"multipart/form-data; boundary={boundary}"}

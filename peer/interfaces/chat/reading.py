@@ -1,0 +1,191 @@
+"""Read a chat: handle each new event, send the drafts to their agents, and send the replies.
+
+An event's cursor is stored with its effect and its reply, or after an effect that can safely be
+repeated. An event that fails is answered and passed. Replies wait in the home while the service is
+down, and a kill repeats at most one part of one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from peer.bus.health.crash_log import log_crash
+from peer.channels.bots.accounts import open_bot
+from peer.channels.bots.base import Event, SendError
+from peer.channels.delivery import end_backoff, open_detector
+from peer.channels.election import list_accounts_to_read
+from peer.channels.formatting import format_reply
+from peer.channels.notifier_exchange import identify_target
+from peer.channels.progress import Chat, Outcome
+from peer.channels.scan import READ_LOCK
+from peer.channels.state_keys import TELEGRAM_NEXT_UPDATE
+from peer.channels.wire import BotAccount, Service
+from peer.home import lock
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.interfaces.chat.buttons import handle_press
+from peer.interfaces.chat.commands import handle_message
+from peer.interfaces.chat.drafts import send_draft
+from peer.interfaces.conversation import SENT
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import SomaError
+
+MIN_BACKOFF_MS = 2_000
+MAX_BACKOFF_MS = 60_000
+_RETRY_INTERVAL_MS = 5_000  # For drafts and replies.
+_ELECTION_INTERVAL_MS = 10_000
+_OLD_PAGE_EVENTS = 100
+_MAX_PAGES = 100
+_LONG_PAGE_EVENTS = 50  # More may follow. A service returns 100, of which some may be joined.
+
+
+def read_chats(peer: LocalPeer) -> set[str]:
+    """Read this machine's chats once, unless another thread or process reads them.
+
+    Returns:
+        For each of the chats, the subject of the problem that reports its failure.
+    """
+    accounts = list_accounts_to_read(peer)
+    for account in accounts:
+        with lock.try_acquire(peer.folder, READ_LOCK) as is_locked:
+            if not is_locked:
+                break
+            try:
+                with open_bot(account) as bot:
+                    _run_round(Chat(peer, bot))
+            except SendError as error:
+                _report_state(peer, account, error)
+    return set(map(_get_subject, accounts))
+
+
+def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], None]]:
+    """Handle a service's events as they arrive, and yield each wait. Requires `READ_LOCK`."""
+    backoff_ms = 0
+    while True:
+        accounts = [each for each in list_accounts_to_read(peer) if each.service == service]
+        if not accounts:
+            yield partial(sleep_ms, _ELECTION_INTERVAL_MS)
+            continue
+        try:
+            with open_bot(accounts[0]) as bot:
+                chat = Chat(peer, bot)
+                while accounts[0] in list_accounts_to_read(peer):
+                    _run_round(chat)
+                    backoff_ms = 0
+                    progress = chat.load()
+                    if progress.replies or any(draft.agent for draft in progress.drafts):
+                        yield partial(sleep_ms, _RETRY_INTERVAL_MS)
+                    else:
+                        yield partial(bot.wait, progress.cursor)
+        except SendError as error:
+            _report_state(peer, accounts[0], error)
+            backoff_ms = min(2 * backoff_ms or MIN_BACKOFF_MS, MAX_BACKOFF_MS)
+            yield partial(sleep_ms, max(backoff_ms, min(error.retry_after_ms, HOUR_MS)))
+
+
+def _run_round(chat: Chat) -> None:
+    """Do all that is due. Raise `SendError` if the events cannot be fetched."""
+    for _ in range(_MAX_PAGES):  # Anyone can write to a bot, and the next round may be a tick away.
+        events = _receive_events(chat)
+        for event in events:
+            if event.has_content or event is events[-1]:
+                _handle_event(chat, event)
+        if len(events) < _LONG_PAGE_EVENTS:
+            break
+    # A "stop" among these events has discarded the messages before it, which never start a turn.
+    _send_drafts(chat)
+    if 0 < chat.load().retry_at_ms - chat.peer.clock.wall_ms() <= HOUR_MS:
+        return
+    try:
+        _send_replies(chat)
+    except SendError as error:  # Commands still work, so reading must not back off.
+        if error.retry_after_ms:
+            chat.save(retry_at_ms=chat.peer.clock.wall_ms() + min(error.retry_after_ms, HOUR_MS))
+        _report_state(chat.peer, chat.bot.account, error)
+    else:
+        _report_state(chat.peer, chat.bot.account, None)
+
+
+def _receive_events(chat: Chat) -> list[Event]:
+    """Return the next events, without the content of the last page that version 0.5 handled.
+
+    Its position is no cursor, because Telegram restarts its numbers after a week without updates.
+    """
+    end = chat.peer.home.state.get(TELEGRAM_NEXT_UPDATE)
+    handled = {*map(chat.bot.identify_event, range(max(end - _OLD_PAGE_EVENTS, 0), end))}
+    events = chat.bot.receive(chat.load().cursor)
+    return [Event(event.id, event.cursor) if event.id in handled else event for event in events]
+
+
+def _handle_event(chat: Chat, event: Event) -> None:
+    outcome = Outcome(chat, cursor=event.cursor)
+    is_spent = False  # After a failure, the user can press again.
+    with _answer_failure(chat, outcome):
+        if event.refusal:
+            outcome.commit(format_reply(event.refusal))
+        elif event.button_data:
+            handle_press(chat, event.button_data, outcome)
+            is_spent = True
+        elif event.text.strip() or event.files:
+            handle_message(chat, event, outcome)
+        else:
+            outcome.commit()
+    if event.button_data:
+        chat.bot.acknowledge(event, remove_buttons=is_spent)
+
+
+def _send_drafts(chat: Chat) -> None:
+    for draft in chat.load().drafts:
+        outcome = Outcome(chat, drafts=[each for each in chat.load().drafts if each.id != draft.id])
+        with _answer_failure(chat, outcome):
+            send_draft(chat, draft, outcome)
+
+
+@contextmanager
+def _answer_failure(chat: Chat, outcome: Outcome) -> Iterator[None]:
+    """Commit a step that fails with the reason as its reply, so that it blocks no other."""
+    try:
+        with log_crash(chat.peer, "handling of a chat message"):
+            try:
+                yield
+            except SomaError as error:
+                outcome.commit(format_reply(f"Not done: {error}"))
+    except Exception as error:  # noqa: BLE001 - One bad event must not block a later "stop".
+        problem = f"That failed with {type(error).__name__}, and may be partly done"
+        outcome.commit(format_reply(f"{problem}. The log on {chat.peer.name} has the details."))
+
+
+def _send_replies(chat: Chat) -> None:
+    while (progress := chat.load()).replies:
+        reply, *later = progress.replies
+        parts = chat.bot.split(reply._replace(text=open_detector(chat.peer).mask(reply.text)))
+        for index in range(progress.sent_part_count, len(parts)):
+            try:
+                chat.bot.send_part(parts[index])
+            except SendError as error:
+                if error.is_permanent:
+                    chat.save(replies=later, sent_part_count=0)
+                raise
+            if index + 1 < len(parts):
+                chat.save(sent_part_count=index + 1)
+        chat.save(replies=later, sent_part_count=0)
+        end_backoff(chat.peer, identify_target(chat.bot.account))
+        if reply.text == SENT and not later:
+            chat.bot.show_typing()
+
+
+def _get_subject(account: BotAccount) -> str:
+    return f"{account.service}-chat"
+
+
+def _report_state(peer: LocalPeer, account: BotAccount, error: SendError | None) -> None:
+    now_ms, subject = peer.clock.wall_ms(), _get_subject(account)
+    with peer.home.transaction(durable=False):
+        if error is None:
+            peer.home.problems.resolve("notification", now_ms, subject)
+            return
+        problem = f"cannot use {account.label}: {error.problem}"
+        remedy = error.remedy or f"check {account.service}.token with `peer config show`"
+        peer.home.problems.open_or_update("notification", "warn", problem, remedy, now_ms, subject)

@@ -1,0 +1,132 @@
+"""`peer config connect`: connect a bot, and pair it with its owner."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import get_args
+
+import click
+
+from peer.agents.status import list_agents
+from peer.channels.bots.accounts import load_bot_class
+from peer.channels.election import list_shared_accounts
+from peer.channels.wire import Service
+from peer.home.caller import require_user
+from peer.home.config.channel_settings import get_bot_settings
+from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import read_secret
+from peer.home.storage.paths import expand_user_path
+from peer.interfaces.chat.pairing import CODE_LIFETIME_MINUTES, pair_bot, remove_bot
+from peer.interfaces.cli.commands.config import group
+from peer.interfaces.cli.confirmation import ask_secret
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.service.scheduling.service import read_service_status
+from soma_protocol.errors import UsageError
+
+
+@group.command(
+    "connect",
+    context_settings={"allow_extra_args": True},  # Click's own error would repeat a token.
+    short_help="Connect a Telegram or Discord bot.",
+    examples=[
+        "peer config connect telegram",
+        "peer config connect discord --file ~/token.txt",
+        "peer config connect telegram --remove",
+    ],
+)
+@click.argument("service", metavar="SERVICE", type=click.Choice(get_args(Service)))
+@click.option(
+    "--file", metavar="F", type=expand_user_path, help="Read the token from this file; - is stdin"
+)
+@click.option("--remove", is_flag=True, help="Disconnect the bot, and delete its stored token")
+def command(invocation: Invocation, *, service: Service, file: str | None, remove: bool) -> None:
+    """Connect a bot on SERVICE, `telegram` or `discord`, to talk to your agents from a phone.
+
+    You are asked for the bot's token, and get a code to send to the bot. It then accepts only you.
+    This machine reads the chat from then on, so run the command on one that stays on.
+    """
+    if click.get_current_context().args:
+        raise UsageError("a token is not taken as an argument", "leave it out, or use --file")
+    if remove and file is not None:
+        raise UsageError("--remove and --file cannot be combined", "use only one")
+    host = invocation.open_context()
+    require_user(host.caller, "connect or disconnect a chat")
+    if host.settings.is_hosted:
+        raise UsageError(f"{host.name} is an agent, which has no bot of its own", "leave out --as")
+    if remove:
+        _disconnect(invocation, host, service)
+    else:
+        _connect(invocation, host, service, file)
+
+
+def _connect(invocation: Invocation, host: LocalPeer, service: Service, file: str | None) -> None:
+    token_help = load_bot_class(service).token_help
+    if file is None:
+        output.print_line(token_help, err=True)
+    token = ask_secret("The bot's token", file)
+    sources = {file or "", os.path.expanduser(get_bot_settings(host.settings, service).token)}
+    message = pair_bot(host, service, token, _show_instructions)
+    assert host.folder is not None
+    is_running = bool(read_service_status(host.folder).pid)
+    remote_agents = [agent.name for agent in list_agents(host) if not agent.is_local]
+    result = {
+        "service": service,
+        "user": message.user,
+        "reader": host.name,
+        "service_running": is_running,
+        "remote_agents": remote_agents,
+    }
+    lines = [
+        output.sanitize_line(f"paired with {message.user_name} (user {message.user})"),
+        f"only {host.name} reads this chat now; messages from before the code are ignored",
+    ]
+    output.print_committed(invocation, result, lambda: lines)
+    for warning in _list_warnings(service, remote_agents, is_running=is_running):
+        output.print_warning(warning)
+    for path in sorted(filter(os.path.isfile, sources)):
+        if read_secret(path) == token:
+            output.print_warning(f"the token is stored; delete {path}, which agents might read")
+
+
+def _show_instructions(instructions: str) -> None:
+    for line in instructions.split("\n"):
+        indent = "  " if line.startswith(" ") else ""
+        click.echo(indent + output.sanitize_line(line.strip()), err=True)
+    output.print_line(
+        f"Whoever sends the code commands your agents. Waiting {CODE_LIFETIME_MINUTES} minutes...",
+        err=True,
+    )
+
+
+def _list_warnings(
+    service: Service, remote_agents: list[str], *, is_running: bool
+) -> Iterator[str]:
+    if not is_running:
+        buttons = ", and buttons do not work" if service == "discord" else ""
+        yield (
+            f"no service runs here, so the chat is read only at a tick{buttons}; "
+            "start one with `peer config schedule 5m`"
+        )
+    if remote_agents:
+        yield (
+            f"while this machine is off, you cannot write to {', '.join(remote_agents)}; "
+            f"if another machine stays on, run `peer config connect {service}` there"
+        )
+
+
+def _disconnect(invocation: Invocation, host: LocalPeer, service: Service) -> None:
+    had_bot = remove_bot(host, service)
+    shared = list_shared_accounts(host)
+    machines = [host.short_name(address) for address, bot in shared if bot.service == service]
+    state = "is disconnected from" if had_bot else "was not connected on"
+    result = {"service": service, "removed": had_bot, "still_connected": machines}
+    output.print_committed(
+        invocation, result, lambda: [f"{service.capitalize()} {state} {host.name}"]
+    )
+    if machines:
+        output.print_warning(
+            f"a bot that was connected on {', '.join(machines)} still gets notifications; "
+            f"run `peer config connect {service} --remove` there too"
+        )
