@@ -46,10 +46,10 @@ if TYPE_CHECKING:
     from peer.bus.mail.send import Sent as Sent
     from peer.bus.mail.trace import Event as Event
     from peer.bus.mail.trace import Trace as Trace
+    from peer.home.action_item import ActionItem as ActionItem
     from peer.home.tick_report import TickReport as TickReport
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.simulate import simulate as simulate
-    from peer.interfaces.views.models import ActionItem as ActionItem
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status

@@ -33,11 +33,12 @@ pytest_plugins = [
 ]
 
 PACKAGES = ("peer", "protocol", "registry")
-EXTENSIONS = {manifest.name for manifest in list_manifests()}
+EXTENSIONS = {manifest.name for manifest in list_manifests()} | {"coding"}
 _EMBEDDING_MODULE = "peer.extensions.search.embedding"
 # `make test-extensions` runs these, because they need extensions or expect more if there are any.
 WHOLE_PRODUCT_SUITES = (
     "architecture/",
+    "coding/",
     "docs/",
     "extensions/",
     "interfaces/api/test_peer.py",

@@ -14,7 +14,6 @@ from contextlib import nullcontext
 from pathlib import PurePath
 
 from peer.agents.definition.config import AgentConfig, load_agent_config
-from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.definition.paths import select_read_folders
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.peers import open_host
@@ -22,9 +21,9 @@ from peer.agents.runner.launcher import INPUTS_FOLDER, get_turn_folder
 from peer.agents.turns.causes import list_file_names
 from peer.bus.mail.attachments import AttachmentSource, format_file_name, make_file_source
 from peer.bus.mail.save_attachments import save_attachments
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.blobs import CHUNK_BYTES
 from peer.home.storage.mail.messages import StoredMessage
@@ -90,11 +89,7 @@ def _make_engine_source(agent: LocalPeer, config: AgentConfig, path: str) -> Att
     # A simulated agent has neither a home nor a host.
     with open_host(agent) if agent.folder else nullcontext(agent) as host:
         folders = select_read_folders(host, agent.name, config).usable
-        private = [
-            entry
-            for hooks in list_hooks(DefinitionHooks)
-            for entry in hooks.list_private_paths(host)
-        ]
+        private = list_private_paths(host)
     root = next((root for root in (config.directory, *folders) if _is_below(path, root)), None)
     if root is None:
         raise UsageError(

@@ -16,7 +16,6 @@ from peer.agents.definition.config import dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, list_risks
 from peer.agents.definition.directory import find_pending_edit
-from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.journal.descriptions import JournalAction, describe_actions
 from peer.agents.journal.store import JournalStore
 from peer.agents.peers import find_new_host, open_hosted_agent
@@ -41,7 +40,6 @@ from peer.bus.mail.message import Message
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.clock import read_clock
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage import state_keys
@@ -314,6 +312,7 @@ def _list_connection_problems(agent: LocalPeer) -> list[str]:
 
 def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
     """Return a local agent's configuration, grants, routines, waiting work and omissions."""
+    from peer.agents.definition.engine_keys import list_folder_omissions
     from peer.agents.turns import senders  # `peer status` imports this module.
 
     config = load_agent_config(agent.home)
@@ -325,8 +324,7 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
         omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
     omissions += (describe_missing_secret(agent.name, key) for key in summary.missing_secrets)
     omissions += summary.connection_problems
-    for hooks in list_hooks(DefinitionHooks):
-        omissions += hooks.list_omissions(agent.name, config)
+    omissions += list_folder_omissions(config)
     omissions += map(str, list_omissions(config))
     omissions += senders.list_omissions(agent)
     omissions += copy_status.list_copy_omissions(load_description(agent.home))

@@ -15,10 +15,9 @@ from typing import NamedTuple
 from peer.channels.bots.base import Bot, Button, MessagePart, OutgoingFile, OutgoingMessage
 from peer.channels.bots.markup import StyledText, parse_markdown
 from peer.channels.notification import Notification
+from peer.home.sanitize import sanitize_text
 from peer.home.text import format_timestamp, one_line
-from peer.interfaces.formatting.terminal import sanitize_text
-from peer.interfaces.views.approvals import suggest_decision
-from peer.trust.approvals.kinds import ID_CHARS
+from peer.trust.approvals.kinds import ID_CHARS, suggest_decision
 from peer.trust.approvals.store import Approval
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError

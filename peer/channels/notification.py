@@ -1,8 +1,7 @@
-"""The contract between the extension that notifies the user and the extensions that have news.
+"""A notification, and the places at which extensions add to notifications and chats.
 
-Neither side requires the other. A critical action item becomes a notification, and an operation
-with the caller `chat` becomes a chat command, so most extensions need nothing from this module.
-`ChatHooks` is for the rest. `NotifierHooks` leads the other way.
+A critical action item becomes a notification, and an operation with the caller `chat` becomes a
+chat command, so most extensions need nothing from this module. `ChatHooks` is for the rest.
 
 A tick of a machine with notification targets loads the subclasses, so their modules import little.
 """
@@ -12,12 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.home.extension_points import list_hooks
 from peer.home.text import one_line, truncate
 
 if TYPE_CHECKING:
+    from peer.home.action_item import ActionItem
     from peer.home.local_peer import LocalPeer
-    from peer.interfaces.views.models import ActionItem
     from peer.trust.approvals.store import Approval
 
 _MAX_LINE_CHARS = 500
@@ -135,42 +133,6 @@ class ChatHooks:
     def list_commands(self) -> Mapping[str, ChatCommand]:
         """Return further commands by their first word, such as `/show`."""
         return {}
-
-
-class Notifiers(NamedTuple):
-    """The local knowledge of the machines that can notify the user, as sets of full addresses.
-
-    Attributes:
-        has_targets: Whether any machine of the user has a target in its settings.
-        supplied: The user's machines that have, or have been sent, such a target.
-        serving: The machines that have announced that they serve any target.
-        without_standby: The machines that have announced `Activity.lacks_standby`.
-    """
-
-    has_targets: bool
-    supplied: frozenset[str]
-    serving: frozenset[str]
-    without_standby: frozenset[str]
-
-
-class NotifierHooks:
-    """The calls to the extension that sends notifications."""
-
-    def send_due(self, peer: LocalPeer) -> None:
-        """Send the due notifications, unless the service does. A tick must not wait for this."""
-
-    def queue_targets(self, peer: LocalPeer) -> list[str]:
-        """Queue the local targets for the machines that lack them, and return their addresses."""
-        return []
-
-    def describe_notifiers(self, peer: LocalPeer) -> Notifiers | None:
-        """Return the machines that can notify the user."""
-        return None
-
-
-def find_notifiers(peer: LocalPeer) -> Notifiers | None:
-    """Return the machines that can notify the user, or None if no extension sends notifications."""
-    return next((hooks.describe_notifiers(peer) for hooks in list_hooks(NotifierHooks)), None)
 
 
 def build_item_notification(item: ActionItem) -> Notification:

@@ -14,11 +14,13 @@ import hashlib
 import re
 from contextlib import suppress
 from functools import lru_cache
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from peer.bus.mail.updates import flush_outbox, send_update
 from peer.channels.bots.accounts import find_account_problem, list_accounts
 from peer.channels.quiet_hours import read_quiet_hours
+from peer.channels.scan import has_own_targets
 from peer.channels.silence import list_reported_silences
 from peer.channels.state_keys import (
     NOTIFICATION_PROGRESS,
@@ -34,7 +36,6 @@ from peer.channels.wire import (
     MAX_TARGETS,
     BotAccount,
     NotifierState,
-    TaskNotifier,
 )
 from peer.home.caller import get_agent_name
 from peer.home.config.channel_settings import DISCORD, NOTIFY, TELEGRAM
@@ -61,7 +62,7 @@ from soma_protocol.file_encryption import (
     derive_pairwise_key,
     encrypt_file,
 )
-from soma_protocol.messages import Item
+from soma_protocol.messages import Item, TaskNotifier
 from soma_protocol.records import replace
 
 # These services act on the machine that calls them, and these parameters name its files.
@@ -271,3 +272,38 @@ def forget_removed_targets(peer: LocalPeer) -> None:
         with peer.home.transaction(durable=False):
             known = {*peer.home.state.list_suffixes(NOTIFICATION_PROGRESS)}
             delete_progress(peer, known - _identify_all_targets(peer))
+
+
+class Notifiers(NamedTuple):
+    """The local knowledge of the machines that can notify the user, as sets of full addresses.
+
+    Attributes:
+        has_targets: Whether any machine of the user has a target in its settings.
+        supplied: The user's machines that have, or have been sent, such a target.
+        serving: The machines that have announced that they serve any target.
+        without_standby: The machines that have announced `Activity.lacks_standby`.
+    """
+
+    has_targets: bool
+    supplied: frozenset[str]
+    serving: frozenset[str]
+    without_standby: frozenset[str]
+
+
+def find_notifiers(peer: LocalPeer) -> Notifiers:
+    """Return the machines that can notify the user."""
+    states = load_states(peer)
+    sources = {address for address, state in states.items() if state.urls or state.bots}
+    return Notifiers(
+        has_targets=bool(sources) or has_own_targets(peer),
+        supplied=frozenset(
+            address
+            for address in map(peer.full_address, list_own_machines(peer))
+            if sources - {peer.address}
+            or (sources and peer.home.state.has(NOTIFIER_STAMP[address]))
+        ),
+        serving=frozenset(address for address, state in states.items() if state.targets),
+        without_standby=frozenset(
+            address for address, state in states.items() if state.lacks_standby
+        ),
+    )

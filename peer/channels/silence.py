@@ -14,8 +14,8 @@ from typing import NamedTuple
 from peer.channels.notification import Notification
 from peer.channels.state_keys import NOTIFIER_SILENCE
 from peer.channels.wire import MAX_SILENCES, NotifierState, Silence
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.views.models import ActionItem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine, is_steward
 

@@ -1,10 +1,9 @@
-"""The message with which machines share their notification targets."""
+"""The notification targets that machines share, in the ciphertext of a `TaskNotifier`."""
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, Literal
 
-from soma_protocol import limits
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Between, Epoch, Matches, Millis, PeerName
 
@@ -99,11 +98,3 @@ class NotifierState:
     lacks_standby: bool = False
     quiet_hours: QuietHours | None = None
     silences: Annotated[tuple[Silence, ...], AtMost(MAX_SILENCES)] = ()
-
-
-@record(kw_only=True)
-class TaskNotifier:
-    """The body of a message with its author's `NotifierState`, encrypted for the recipient."""
-
-    kind: ClassVar[str] = "task-notifier"
-    ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]

@@ -1,28 +1,13 @@
-"""Engines: the agent programs and model APIs that run turns and tasks, and their sandbox."""
+"""Run a model or an agent program, in the sandbox. Nothing here knows an agent or a task.
 
-from peer.home.manifest import Manifest
-
-
-class Extension(Manifest):
-    """The manifest of this extension."""
-
-    settings = {
-        "work": "settings:WORK",
-        "api": "settings:MODEL_API",
-        "providers": "settings:PROVIDERS",
-        "engines": "settings:CUSTOM_ENGINES",
-        "acp": "settings:ACP_AGENTS",
-    }
-    hooks = {
-        "DefinitionHooks": "turns.definition:EngineDefinitionHooks",
-        "WorkspaceHooks": "workspace_hooks:EngineWorkspaceHooks",
-        "TurnHooks": "turn_hooks:EngineTurnHooks",
-        "EnvironmentHooks": "environment_hooks:EngineEnvironmentHooks",
-        "ServiceHooks": "service_hooks:EngineServiceHooks",
-    }
-    jobs = {"retention": "jobs:RETENTION"}
-    setup_steps = {"sandbox": "setup_step:EngineSetup"}
-    tools = {"turn": "tools:add_tools", "task": "tools:add_tools"}
-    runners = {"engine": "turns.engine:run_engines"}
-    transports = {"mcp": "mcp_client.transport:McpTransport"}
-    options = {"agent add": "turns.command_options:options"}
+catalog      The descriptors of the supported agent programs.
+programs     One directory for each: Claude Code, Codex, Gemini CLI and opencode.
+interface    What every engine implements, and the driver that runs one.
+api, acp     The engine for model APIs, and the one for any agent that speaks ACP.
+selection    Choose an engine, by its login, its limits and its price.
+sandbox      Confine an engine's files, network and environment.
+environment  Record the user's shell, for all work in the background.
+readiness    Check that the service can use the engines.
+connect      Read and edit a program's own configuration.
+export       Read a program's stored conversation.
+"""

@@ -15,7 +15,7 @@ A home has one record, in a file that only its owner can read. It has four kinds
 Scheduled ticks, the service, turns and workers all get the first two kinds. A value that a process
 has inherited from one of the user's shells is dropped unless the record has it too. A value that
 only a scheduler sets is kept. Agents never change the record.
-Extensions decide which variables form the account (`EnvironmentHooks.classify_variables`).
+`peer.engines.interface.accounts` decides which variables form the account.
 
 Every command loads this module, so it imports little.
 """
@@ -25,13 +25,19 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from peer.home.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
-from peer.home.extension_points import list_hooks
 from peer.home.storage.paths import get_home_root, read_private, write_private
+from peer.home.variables import (
+    CERTIFICATE_VARIABLES,
+    PROXY_VARIABLES,
+    TOOLCHAIN_VARIABLES,
+    override_environment,
+    set_variables,
+)
 from soma_protocol.errors import HomeError
 from soma_protocol.records import NamedTuple
 
@@ -41,29 +47,6 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
 
 RECORD_FILE = "environment.json"  # In the home.
-# Each of these names a file or directory of certificates.
-CERTIFICATE_VARIABLES = (
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "REQUESTS_CA_BUNDLE",
-    "CURL_CA_BUNDLE",
-    "PIP_CERT",
-    "NODE_EXTRA_CA_CERTS",
-    "GIT_SSL_CAINFO",
-    "CARGO_HTTP_CAINFO",
-)
-# Each of these names the installation directory of a toolchain.
-TOOLCHAIN_VARIABLES = ("PYENV_ROOT", "NVM_DIR", "RUSTUP_HOME", "GOROOT", "JAVA_HOME", "ASDF_DIR")
-PROXY_VARIABLES = (
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "ALL_PROXY",
-    "NO_PROXY",
-    "http_proxy",
-    "https_proxy",
-    "all_proxy",
-    "no_proxy",
-)
 # These are never made absolute, even if the current directory has a file with that name.
 _NON_PATH_NAMES = (*PROXY_VARIABLES, "GIT_SSH", "GIT_SSH_COMMAND")
 # These name sockets that end with the user's login session.
@@ -97,23 +80,6 @@ _TERMINAL_NAMES = ("TERM", "TMUX", "SHLVL", "PEER_NAME", "PEER_NETWORK", PROGRAM
 _MAX_SEEN_VALUES = 500
 # A fingerprint tells a user's few keys apart, but is too short to confirm a guessed one.
 _FINGERPRINT_DIGITS = 6
-# A `path` is a part of the account that names a file.
-VariableKind = Literal["general", "account", "path", "secret"]
-
-
-class EnvironmentHooks:
-    """An extension's part in recording the environment of the user's shell."""
-
-    def classify_variables(self, peer: LocalPeer | None) -> Mapping[str, VariableKind]:
-        """Return the kinds of this process's variables that are to be recorded for later work."""
-        return {}
-
-    def list_session_variables(self) -> Iterable[str]:
-        """Return the names of this process's variables that tie it to an agent's session."""
-        return ()
-
-    def record_environment(self, peer: LocalPeer, *, is_user_shell: bool) -> None:
-        """Store more of the environment of a command that no agent has started."""
 
 
 class Account(NamedTuple):
@@ -148,15 +114,22 @@ class _Record(NamedTuple):
 
 def record_user_environment(peer: LocalPeer) -> None:
     """Replace the recorded environment with this process's, if the user's shell started it."""
+    from peer.engines.sandbox.account_paths import record_account_paths
+    from peer.engines.sandbox.indexes import record_index_variables
+    from peer.engines.state_keys import ENGINES_STAMP
+
     home = _get_home(peer)
     if home is None or is_called_by_agent():
         return
     previous = _load_record(home)
     is_user_shell = _is_user_shell(previous)
-    for hooks in list_hooks(EnvironmentHooks):
-        hooks.record_environment(peer, is_user_shell=is_user_shell)
+    record_account_paths(peer, os.environ)
     if not is_user_shell:
         return
+    record_index_variables(peer)
+    if peer.home.state.has(ENGINES_STAMP):
+        with peer.home.transaction(durable=False):
+            peer.home.state.delete(ENGINES_STAMP)
     general, account = _split_environment(peer)
     if peer.folder and len(os.listdir(os.path.dirname(peer.folder))) > 1:
         # Another peer of the home may have declared a secret, which this shell still has.
@@ -203,7 +176,7 @@ def apply_user_environment(home: str, *, keep_own: bool = False) -> None:
         }
         if not changes or is_called_by_agent() or _is_user_shell(record):
             return
-    _set_variables(changes)
+    set_variables(changes)
 
 
 def build_rehearsal_environment(home: str | None = None) -> dict[str, str]:
@@ -301,28 +274,9 @@ def use_user_environment(peer: LocalPeer, work_account: str | None) -> Iterator[
         yield
 
 
-@contextmanager
-def override_environment(changes: Mapping[str, str | None]) -> Iterator[None]:
-    """Set variables of this process, or unset those whose value is None, until the block ends."""
-    previous = {name: os.environ.get(name) for name in changes}
-    _set_variables(changes)
-    try:
-        yield
-    finally:
-        _set_variables(previous)
-
-
 def list_own_secrets(peer: LocalPeer) -> dict[str, str]:
     """Return the fingerprints of this process's secrets, by name."""
     return _split_environment(peer)[1].secrets
-
-
-def _set_variables(values: Mapping[str, str | None]) -> None:
-    for name, value in values.items():
-        if value is None:
-            os.environ.pop(name, None)
-        else:
-            os.environ[name] = value
 
 
 def _list_general_changes(
@@ -373,16 +327,20 @@ def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
 
 
 def _classify_variables(peer: LocalPeer | None) -> dict[str, str]:
-    kinds: dict[str, str] = {}
-    for hooks in list_hooks(EnvironmentHooks):
-        kinds |= hooks.classify_variables(peer)
+    from peer.engines.interface.accounts import classify_variables
+
+    kinds = classify_variables(peer)
     return {name: kind for name, kind in kinds.items() if name not in _GENERAL_NAMES}
 
 
-def _list_session_variables() -> list[str]:
-    return [
-        name for hooks in list_hooks(EnvironmentHooks) for name in hooks.list_session_variables()
-    ]
+def _list_session_variables() -> Iterator[str]:
+    """Yield the names of this process's variables that tie it to an agent's session."""
+    from peer.engines.catalog import list_programs
+
+    for program in list_programs():
+        yield from (program.shell_variable, program.pid_variable, program.session_id_variable)
+        prefixes = tuple(program.session_variable_prefixes)
+        yield from (name for name in os.environ if name.startswith(prefixes))
 
 
 def _has_credentials(name: str, value: str) -> bool:
@@ -448,8 +406,3 @@ def _is_at_terminal() -> bool:
     has_terminal = os.environ.get("TERM", "dumb") not in ("", "dumb", "unknown")
     has_terminal = has_terminal or is_terminal(sys.stdin)
     return has_terminal and not any(map(os.environ.get, _list_session_variables()))
-
-
-def omit_proxy_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """Return a copy of an environment without `PROXY_VARIABLES`."""
-    return {name: value for name, value in environment.items() if name not in PROXY_VARIABLES}

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
+from peer.home.sanitize import sanitize_text
 from peer.home.text import JsonModel
-from peer.interfaces.formatting.output import sanitize_line
 from soma_protocol.records import record
 from soma_protocol.wire import Text
 
@@ -29,4 +29,5 @@ class Omission(JsonModel):
 def format_omissions(omissions: Iterable[Omission]) -> Iterator[str]:
     """Yield a printable line for each run of omissions that have the same reason."""
     for reason, group in groupby(omissions, lambda omission: omission.reason):
-        yield sanitize_line(f"left out: {' · '.join(each.subject for each in group)} ({reason})")
+        line = f"left out: {' · '.join(each.subject for each in group)} ({reason})"
+        yield sanitize_text(" ".join(line.split()))

@@ -11,7 +11,6 @@ extensions that require it.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 from peer.home.manifest import Manifest, import_manifests
@@ -95,8 +94,13 @@ def list_manifests() -> Sequence[Manifest]:
             a name that another has taken.
     """
     if not _manifests:
-        _manifests[:] = _sort_by_requirements(sorted(import_manifests(), key=attrgetter("package")))
+        _manifests[:] = _sort_by_requirements(sorted(import_manifests(), key=_get_rank))
     return _manifests
+
+
+def _get_rank(manifest: Manifest) -> tuple[bool, bool, str]:
+    """Put the built-in extensions first, then the coding tools, and then the separate ones."""
+    return not manifest.is_built_in, manifest.package.startswith("peer.coding"), manifest.package
 
 
 def _sort_by_requirements(remaining: list[Manifest]) -> list[Manifest]:
@@ -126,7 +130,6 @@ def _check_names(manifest: Manifest, installed: Sequence[Manifest]) -> None:
         "commands",
         "heartbeat_sections",
         "item_kinds",
-        "runners",
         "settings",
     ):
         for other in others:

@@ -31,8 +31,6 @@ class Manifest:
     requires: Sequence[str] = ()  # The names of the extensions that it imports.
     tables = ""  # A file of `CREATE ... IF NOT EXISTS` statements for the home's database.
     settings: Mapping[str, str] = {}  # A `Section` for each header in `settings.toml`.
-    runners: Mapping[str, str] = {}  # Functions that take a turn, by the kind of runner.
-    transports: Mapping[str, str] = {}  # For connections, a `Transport` class by its protocol.
     hooks: Mapping[str, str] = {}  # Subclasses of hook classes, by the name of the base class.
     item_kinds: Mapping[str, str] = {}  # The record class of each kind's body.
     item_traits: Mapping[str, Sequence[str]] = {}  # See `list_kinds_with`.
@@ -82,7 +80,7 @@ def import_manifests() -> Iterator[Manifest]:
 
     This is for the paths that cannot afford `peer.home.extension_points`.
     """
-    for parent in ("peer.extensions", "peer_extensions"):
+    for parent in ("peer.coding", "peer.extensions", "peer_extensions"):
         try:
             directories = import_member(f"{parent}:__path__")
         except ModuleNotFoundError:

@@ -9,6 +9,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from peer.home.extension_points import list_hooks
+
 if TYPE_CHECKING:
     from peer.home.caller import Caller
     from peer.home.local_peer import LocalPeer
@@ -154,3 +156,14 @@ class KnowledgeHooks:
     def prepare_insight(self, peer: LocalPeer, body: Insight) -> AbstractContextManager[Insight]:
         """Return a context that yields the insight to publish. It is published in that context."""
         return nullcontext(body)
+
+
+def open_semantic_search(peer: LocalPeer) -> SemanticSearch | None:
+    """Return the search by meaning for explicit queries, or None if no extension has one."""
+    if peer.folder is None:  # A simulated peer must not depend on the models of this machine.
+        return None
+    searches = (
+        hooks.open_semantic_search(peer.home, peer.folder, peer.identity)
+        for hooks in list_hooks(KnowledgeHooks)
+    )
+    return next(filter(None, searches), None)

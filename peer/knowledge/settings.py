@@ -1,4 +1,4 @@
-"""The settings of memory."""
+"""The settings of insights in prompts. `postgres` and `learn` need an optional part."""
 
 from __future__ import annotations
 
@@ -43,6 +43,11 @@ class MemorySettings:
         is_secret=True,
     )
     learn: str = define_switch("no", "yes asks sessions for lessons, for your machines")
+
+    @property
+    def shows_insights(self) -> bool:
+        """Whether prompts may contain insights."""
+        return self.inject != "no"
 
 
 MEMORY = Section("memory", MemorySettings)

@@ -479,6 +479,14 @@ class ControlResult:
     text: Line
 
 
+@record(kw_only=True)
+class TaskNotifier:
+    """The body of a message with its author's notification targets, encrypted for the recipient."""
+
+    kind: ClassVar[str] = "task-notifier"
+    ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
+
+
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -505,6 +513,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Handover,
         Control,
         ControlResult,
+        TaskNotifier,
     )
 }
 

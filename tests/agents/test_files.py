@@ -218,7 +218,6 @@ def test_engine_cannot_attach_a_file_that_it_may_not_read(
     assert outcome == paths
 
 
-@pytest.mark.extensions("engines")
 def test_engine_cannot_attach_a_login_in_its_directory(
     make_team: MakeTeam, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -70,7 +70,7 @@ def test_only_the_listed_modules_use_the_inputs_of_the_policy(
     assert not users - ALLOWED_MODULES[pattern], "ask peer.trust.policy instead"
 
 
-@pytest.mark.extensions("forge", "handoff")
+@pytest.mark.extensions("coding")
 def test_every_action_is_enforced_somewhere(texts: dict[str, str]) -> None:
     used = {name for text in texts.values() for name in re.findall(r"\bAction\.(\w+)", text)}
     assert not {action.name for action in Action} - used

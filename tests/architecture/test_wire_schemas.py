@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from peer.bus.delivery.heartbeat_sections import load_sections, validate_sections
-from peer.channels.wire import TaskNotifier
 from peer.coding.sessions.wire import AnnouncedSession
 from peer.coding.tasks.wire.heartbeat import Capacity
 from peer.coding.tasks.wire.task_messages import (
@@ -36,7 +35,7 @@ from soma_protocol import canonical, wire
 from soma_protocol.copies import CopyManifest, Part, Update
 from soma_protocol.errors import RuleError
 from soma_protocol.live import ReportedStep, StepReport, Watch
-from soma_protocol.messages import Body, Item
+from soma_protocol.messages import Body, Item, TaskNotifier
 from soma_protocol.page import verify_page
 from soma_protocol.peer_documents import Heartbeat, sign_peer_document, verify_heartbeat
 from soma_protocol.records import replace

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-pytest.importorskip("peer.coding.tasks")
+pytest.importorskip("peer.coding")
 
 from peer.channels import targets
 from peer.channels.scan import is_scan_due
@@ -32,7 +32,7 @@ from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 
-pytestmark = pytest.mark.extensions("tasks")
+pytestmark = pytest.mark.extensions("coding")
 
 SECRET = "copper-key"
 

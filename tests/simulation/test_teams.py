@@ -56,7 +56,6 @@ def test_quiet_servers_wake_no_model(tmp_path: Path) -> None:
     assert [(turn.agent, turn.outcome) for turn in result.turns] == [("monitor@main", "done")] * 4
 
 
-@pytest.mark.extensions("engines")
 def test_folders_and_engines_of_a_team_need_not_exist(tmp_path: Path) -> None:
     (tmp_path / "filer").mkdir()
     (tmp_path / "filer/agent.toml").write_text(

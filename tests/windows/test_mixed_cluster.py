@@ -107,7 +107,7 @@ def test_encrypted_message_and_attachment_arrive_intact_in_each_direction(
         assert (drive / f"from-{sender.name}" / "menü.bin").read_bytes() == content
 
 
-@pytest.mark.extensions("code")
+@pytest.mark.extensions("coding")
 def test_repository_task_is_completed_and_merged_in_each_direction(
     machines: tuple[Machine, Machine], drive: Path
 ) -> None:

@@ -122,7 +122,7 @@ def test_demo_refunds_once_and_deletes_its_files(prompt: CommandPrompt) -> None:
     assert (summary["refunds"], summary["folder"]) == (1, None)
 
 
-@pytest.mark.extensions("code")
+@pytest.mark.extensions("coding")
 def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
     markdown = (root / "README.md").read_text(encoding="utf-8")
     hidden_commands = HIDDEN_COMMAND.findall(markdown)

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from itertools import chain, zip_longest
 
 from peer.agents.briefing.models import TurnInsight
-from peer.agents.turns.hooks import are_insights_shown
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
@@ -21,6 +20,7 @@ from peer.knowledge.insights.ranking import merge_equal_texts, normalise_text, r
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input
 from peer.knowledge.insights.visibility import is_external
+from peer.knowledge.settings import MEMORY
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 
@@ -42,7 +42,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     newest_row_id = knowledge.get_newest_row_id()
     finder = _InsightFinder(peer)
     has_insights = knowledge.count_insights(0, newest_row_id)
-    is_enabled = are_insights_shown(peer) and has_insights
+    is_enabled = peer.settings[MEMORY].shows_insights and has_insights
     nodes, further_count = finder.list_candidates(subjects) if is_enabled else ([], 0)
     rows = []
     free_bytes = MAX_INSIGHT_BYTES

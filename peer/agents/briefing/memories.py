@@ -8,12 +8,10 @@ from itertools import chain, islice, zip_longest
 from peer.agents.briefing.models import TurnBriefing, TurnMemory
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import CHECKLIST_FILE, INSTRUCTION_FILES, SKILLS_FOLDER
-from peer.agents.definition.hooks import WorkspaceHooks
 from peer.agents.memory.indexing import index_files, index_history
 from peer.agents.memory.search import iter_memories, select_words
 from peer.agents.memory.store import PassageFilter
 from peer.home.agent_programs import PROGRAM_NAMES
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
 from soma_protocol.records import replace
@@ -55,8 +53,10 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
     texts = list(_iter_shown_texts(briefing))
     config = load_agent_config(agent.home)
     if config.engines and any(".md" in memory.id for memory in best):
-        for hooks in list_hooks(WorkspaceHooks):
-            texts += hooks.list_loaded_texts(config)
+        from peer.agents.workspace.reader import Workspace
+
+        workspace = Workspace(config.directory)
+        texts += [*workspace.instructions.values(), *workspace.notes.values()]
     shown = " ".join(" ".join(texts).split())
     rows: list[TurnMemory] = []
     free_bytes = MAX_MEMORY_BYTES

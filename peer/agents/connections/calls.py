@@ -43,7 +43,6 @@ from peer.agents.connections.states import (
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import (
-    MCP_TRANSPORTS,
     READING_METHODS,
     Call,
     NoReplyError,
@@ -97,12 +96,12 @@ class Attempt:
 
 
 def open_transport(agent: LocalPeer, host: LocalPeer, connection: Connection) -> Transport:
-    """Return the transport of a real connection, or raise `NotSentError` if none is installed."""
+    """Return the transport of a real connection. Only a server's loads the slow MCP SDK."""
     if connection.url:
         return HttpTransport(agent, connection)
-    if open_mcp := MCP_TRANSPORTS.load("mcp"):
-        return open_mcp(agent, host, connection)
-    raise NotSentError("no installed extension reaches MCP servers", "install `engines`")
+    from peer.agents.connections.mcp_client.transport import McpTransport
+
+    return McpTransport(agent, host, connection)
 
 
 class ConnectionClient:

@@ -6,12 +6,9 @@ retries. Permission, the journal and the masking of secrets are not its concern.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from peer.agents.definition.config import Connection
-from peer.home.extension_points import ExtensionPoint
-from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 READING_METHODS = ("GET", "HEAD")
@@ -112,16 +109,3 @@ class LoginPrompt(Protocol):
 
     def reject_address(self) -> None:
         """Say that the pasted address is not the end of this login."""
-
-
-class ServerTransport(Transport, Protocol):
-    """The way to an MCP server."""
-
-    def log_in(self, prompt: LoginPrompt) -> None:
-        """Let the owner log in to a connection that `may_log_in`, or raise `SomaError`."""
-
-
-# Under the name `mcp`, a function of the agent, its host and the connection.
-MCP_TRANSPORTS = ExtensionPoint[Callable[[LocalPeer, LocalPeer, Connection], ServerTransport]](
-    "transports"
-)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
 from peer.agents.definition.connections import describe_connection, list_connection_risks
+from peer.agents.definition.engine_keys import describe_sandbox
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.definition.paths import load_other_agents
 from peer.bus.mail.exports import list_linked_clusters
@@ -36,6 +37,7 @@ def describe_grants(
         yield f"run {', or else '.join(config.engines)} for its turns"
     else:
         yield f"run {_quote_command(config.command or config.function)} for its turns"
+    yield from describe_sandbox(host, config)
     for hooks in list_hooks(DefinitionHooks):
         yield from hooks.describe(host, config)
     if config.reads_web:

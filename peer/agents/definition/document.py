@@ -25,17 +25,17 @@ from peer.agents.definition.connections import (
     parse_connection_key,
 )
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
-from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
+from peer.agents.definition.engine_keys import check_sandbox
+from peer.agents.definition.engine_options import choose_default_engine
+from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.keys import list_keys
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
-from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.home.schedule import NEVER, parse_schedule
 from peer.home.validation import check_utf8, validate_text
 from peer.platform.encoding import decode_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
-_TRANSPORTS = ExtensionPoint[object]("transports")
 MAX_ROUTINES = 50
 _TABLE_NAME = r"[a-z0-9][a-z0-9_-]{0,39}"
 _ROUTINE_EXAMPLES = {
@@ -151,7 +151,7 @@ def rebuild_config(
         for key in list_keys().values()
         if getattr(config, key.field) and key.field not in ("function", "answer_files")
     ]
-    checks += (partial(each.check_runner, config, request) for each in list_hooks(DefinitionHooks))
+    checks.append(partial(check_sandbox, config, request))
     missing = [path for path in paths.list_missing_paths(config) if not is_coming(path)]
     problems = [f"this machine lacks {path}" for path in missing]
     for check in checks:
@@ -315,8 +315,7 @@ class _Document:
                     key.check(getattr(config, key.field), request)
         paths.check_unconfined_paths(request, config, self._locate_errors)
         with self._locate_errors(*runners):
-            for hooks in list_hooks(DefinitionHooks):
-                hooks.check_runner(config, request)
+            check_sandbox(config, request)
         return config
 
     def _check_key_names(
@@ -340,10 +339,7 @@ class _Document:
             earlier = parse_toml(self.path, decode_source(self.path, applied))
             if not earlier.keys() & self._runner_keys:
                 return previous.engines
-        for hooks in list_hooks(DefinitionHooks):
-            if engines := hooks.choose_engines(self._request.host):
-                return engines
-        raise UsageError("an agent needs a runner", "give --run COMMAND or --python FILE:FUNCTION")
+        return (choose_default_engine(self._request.host),)
 
     def _list_tables(self, key: str, limit: int) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the name and the values of each routine or connection."""
@@ -378,11 +374,6 @@ class _Document:
         connection = Connection(name=name, **fields)
         previous = self._request.previous
         with self._locate_errors("connections", name, "mcp"):
-            if "mcp" in table and not _TRANSPORTS.list_names():
-                raise UsageError(
-                    "no installed extension reaches MCP servers",
-                    "install `engines`, or remove this connection",
-                )
             if not (previous and connection in previous.connections):
                 paths.check_server_command(connection, self._request.directory)
         return connection

@@ -4,26 +4,22 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.engine_options import (
     check_engines,
-    choose_default_engine,
     find_answer_problem,
     find_engine_problem,
     list_login_warnings,
     parse_engine,
 )
-from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
+from peer.agents.definition.hooks import AgentKey, AgentRequest, parse_grants
 from peer.engines.sandbox.endpoints import can_relay, split_grant
-from peer.engines.sandbox.policy import list_private_paths
 from peer.engines.sandbox.probe import find_sandbox_problem
-from peer.engines.selection.engines import load_engines
 from peer.engines.settings import WORK, check_host_names
-from peer.home.agent_programs import list_named_programs
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
@@ -81,127 +77,113 @@ def _convert_folders(texts: Sequence[str], request: AgentRequest) -> list[str]:
     ]
 
 
-class EngineDefinitionHooks(DefinitionHooks):
-    """The part of engines in an agent's definition."""
+ENGINE_KEYS = (
+    AgentKey(
+        "engine",
+        "engines",
+        str | list[str],
+        '["claude:sonnet", "codex"]',
+        parse=_parse_engines,
+        dump=_dump_engines,
+        convert_option=_dump_engines,
+        check=lambda engines, request: check_engines(request.host, engines),
+        is_runner=True,
+    ),
+    AgentKey(
+        "hosts",
+        "hosts",
+        list[str],
+        '["example.org"]',
+        parse=lambda hosts, _: tuple(dict.fromkeys(map(_parse_host, hosts))),
+        dump=lambda hosts, _: list(hosts),
+        convert_option=lambda hosts, _: parse_grants(hosts),
+    ),
+    AgentKey(
+        "ports",
+        "ports",
+        list[int],
+        "[5432]",
+        parse=lambda ports, _: tuple(dict.fromkeys(map(_parse_port, ports))),
+        dump=lambda ports, _: list(ports),
+        convert_option=lambda ports, _: list(map(_parse_port, parse_grants(ports))),
+    ),
+    AgentKey(
+        "read",
+        "read_folders",
+        list[str],
+        '["~/Documents/shop"]',
+        parse=_parse_folders,
+        dump=lambda folders, _: list(map(paths.shorten_path, folders)),
+        convert_option=_convert_folders,
+    ),
+    AgentKey(
+        "sandbox",
+        "is_unconfined",
+        bool,
+        "false",
+        parse=lambda is_confined, _: not is_confined,
+        dump=lambda is_unconfined, _: not is_unconfined,
+    ),
+)
 
-    keys = (
-        AgentKey(
-            "engine",
-            "engines",
-            str | list[str],
-            '["claude:sonnet", "codex"]',
-            parse=_parse_engines,
-            dump=_dump_engines,
-            convert_option=_dump_engines,
-            check=lambda engines, request: check_engines(request.host, engines),
-            is_runner=True,
-        ),
-        AgentKey(
-            "hosts",
-            "hosts",
-            list[str],
-            '["example.org"]',
-            parse=lambda hosts, _: tuple(dict.fromkeys(map(_parse_host, hosts))),
-            dump=lambda hosts, _: list(hosts),
-            convert_option=lambda hosts, _: parse_grants(hosts),
-        ),
-        AgentKey(
-            "ports",
-            "ports",
-            list[int],
-            "[5432]",
-            parse=lambda ports, _: tuple(dict.fromkeys(map(_parse_port, ports))),
-            dump=lambda ports, _: list(ports),
-            convert_option=lambda ports, _: list(map(_parse_port, parse_grants(ports))),
-        ),
-        AgentKey(
-            "read",
-            "read_folders",
-            list[str],
-            '["~/Documents/shop"]',
-            parse=_parse_folders,
-            dump=lambda folders, _: list(map(paths.shorten_path, folders)),
-            convert_option=_convert_folders,
-        ),
-        AgentKey(
-            "sandbox",
-            "is_unconfined",
-            bool,
-            "false",
-            parse=lambda is_confined, _: not is_confined,
-            dump=lambda is_unconfined, _: not is_unconfined,
-        ),
-    )
 
-    def choose_engines(self, host: LocalPeer) -> tuple[str, ...]:
-        """Return the best engine that is installed."""
-        return (choose_default_engine(host),)
+def check_sandbox(config: AgentConfig, request: AgentRequest) -> None:
+    """Raise `UsageError` if a new engine needs the sandbox, and that does not work."""
+    is_new = request.changes(config, "engine", "engines")
+    is_new = is_new or request.changes(config, "sandbox", "is_unconfined")
+    needs_sandbox = config.engines and not config.is_unconfined
+    if is_new and needs_sandbox and (problem := find_sandbox_problem(request.host)):
+        raise UsageError(
+            f"the sandbox does not work ({problem.description})",
+            f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
+        )
 
-    def check_runner(self, config: AgentConfig, request: AgentRequest) -> None:
-        """Raise `UsageError` if a new engine needs the sandbox, and that does not work."""
-        is_new = request.changes(config, "engine", "engines")
-        is_new = is_new or request.changes(config, "sandbox", "is_unconfined")
-        needs_sandbox = config.engines and not config.is_unconfined
-        if is_new and needs_sandbox and (problem := find_sandbox_problem(request.host)):
-            raise UsageError(
-                f"the sandbox does not work ({problem.description})",
-                f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
+
+def describe_sandbox(host: LocalPeer, config: AgentConfig) -> Iterator[str]:
+    """Yield the limits of the sandbox."""
+    if config.engines and not config.is_unconfined:
+        yield "let it write only in its directory, and not to its instructions"
+        targets = [
+            "package registries",
+            *host.settings[WORK].hosts.split(),
+            *config.hosts,
+            *(f"local port {port}" for port in config.ports),
+        ]
+        yield f"let its commands reach {', '.join(targets)}"
+        if any(connection.mcp_command for connection in config.connections):
+            yield (
+                "run each local MCP server in its own sandbox, which reads only programs and "
+                "the paths in its `mcp` and `env`, and reaches only "
+                f"{', '.join(['package registries', *host.settings[WORK].hosts.split()])} and "
+                "the server's `hosts`"
             )
+        for connection in config.connections:
+            for path in paths.list_server_paths(connection):
+                if (target := os.path.realpath(path)) != os.path.normpath(path):
+                    yield f"let {connection.name} follow the link {path} to {target}"
+    for folder in config.read_folders if config.engines else ():
+        yield f"let it read, and send to others, every file in {folder}"
 
-    def escape_briefing(self, command: str, text: str) -> str:
-        """Escape the mentions of each program that the command names (MCP-3)."""
-        engines = load_engines()
-        for name in list_named_programs(command):
-            text = engines[name].escape_argument(text)
-        return text
 
-    def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
-        """Return the paths that every sandbox hides."""
-        return list_private_paths(host)
-
-    def describe(self, host: LocalPeer, config: AgentConfig) -> Iterator[str]:
-        """Yield the limits of the sandbox."""
-        if config.engines and not config.is_unconfined:
-            yield "let it write only in its directory, and not to its instructions"
-            targets = [
-                "package registries",
-                *host.settings[WORK].hosts.split(),
-                *config.hosts,
-                *(f"local port {port}" for port in config.ports),
-            ]
-            yield f"let its commands reach {', '.join(targets)}"
-            if any(connection.mcp_command for connection in config.connections):
+def list_engine_warnings(config: AgentConfig, request: AgentRequest) -> Iterator[str]:
+    """Yield the problems with the logins of new engines, and with the ports of servers."""
+    if request.changes(config, "engine", "engines"):
+        yield from list_login_warnings(request.host, config)
+    for candidate in map(parse_engine, config.engines if config.answer_linked else ()):
+        if not find_engine_problem(request.host, candidate.engine):
+            yield from filter(None, [find_answer_problem(request.host, config, candidate)])
+    for connection in config.connections if config.has_sandbox else ():
+        for host, port in map(split_grant, connection.hosts):
+            if port and not can_relay(host, port):
                 yield (
-                    "run each local MCP server in its own sandbox, which reads only programs and "
-                    "the paths in its `mcp` and `env`, and reaches only "
-                    f"{', '.join(['package registries', *host.settings[WORK].hosts.split()])} and "
-                    "the server's `hosts`"
+                    f"the server {connection.name} reaches port {port} of {host} only if it "
+                    "uses the sandbox's proxy, as HTTP clients do; others need Linux and a "
+                    "host's full name, or else run the server yourself and set `mcp` to its URL"
                 )
-            for connection in config.connections:
-                for path in paths.list_server_paths(connection):
-                    if (target := os.path.realpath(path)) != os.path.normpath(path):
-                        yield f"let {connection.name} follow the link {path} to {target}"
-        for folder in config.read_folders if config.engines else ():
-            yield f"let it read, and send to others, every file in {folder}"
 
-    def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterator[str]:
-        """Yield the problems with the logins of new engines, and with the ports of servers."""
-        if request.changes(config, "engine", "engines"):
-            yield from list_login_warnings(request.host, config)
-        for candidate in map(parse_engine, config.engines if config.answer_linked else ()):
-            if not find_engine_problem(request.host, candidate.engine):
-                yield from filter(None, [find_answer_problem(request.host, config, candidate)])
-        for connection in config.connections if config.has_sandbox else ():
-            for host, port in map(split_grant, connection.hosts):
-                if port and not can_relay(host, port):
-                    yield (
-                        f"the server {connection.name} reaches port {port} of {host} only if it "
-                        "uses the sandbox's proxy, as HTTP clients do; others need Linux and a "
-                        "host's full name, or else run the server yourself and set `mcp` to its URL"
-                    )
 
-    def list_omissions(self, name: str, config: AgentConfig) -> Iterator[str]:
-        """Yield the granted folders that are left out."""
-        if not config.engines:
-            return
-        yield from filter(None, map(paths.find_folder_problem, config.read_folders))
+def list_folder_omissions(config: AgentConfig) -> Iterator[str]:
+    """Yield the granted folders that are left out."""
+    if not config.engines:
+        return
+    yield from filter(None, map(paths.find_folder_problem, config.read_folders))

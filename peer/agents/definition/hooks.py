@@ -78,70 +78,9 @@ class DefinitionHooks:
 
     keys: Sequence[AgentKey] = ()
 
-    def choose_engines(self, host: LocalPeer) -> tuple[str, ...]:
-        """Return the engines of an agent whose definition names no runner."""
-        return ()
-
-    def check_runner(self, config: AgentConfig, request: AgentRequest) -> None:
-        """Raise `UsageError` if this machine cannot take turns with a new configuration."""
-
-    def escape_briefing(self, command: str, text: str) -> str:
-        """Return a briefing in which no agent program that a command names expands anything."""
-        return text
-
-    def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
-        """Return the paths of keys and logins, which no watched or granted folder may overlap."""
-        return ()
-
     def describe(self, host: LocalPeer, config: AgentConfig) -> Iterable[str]:
         """Return an imperative phrase for each permission that the user is to confirm."""
         return ()
-
-    def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterable[str]:
-        """Return the problems that the user must solve after the agent has been added."""
-        return ()
-
-    def list_omissions(self, name: str, config: AgentConfig) -> Iterable[str]:
-        """Return the grants of an agent that its turns cannot use, each with a fix."""
-        return ()
-
-
-class Omission(NamedTuple):
-    """A file, skill or scheduled job that turns do not use, or use only in part.
-
-    Attributes:
-        subject: Its path in the directory, or a phrase that names it. An agent may have chosen it.
-        problem: The rest of the sentence that starts with the subject.
-        remedy: The fix.
-        is_minor: Whether the owner may well want it so, in which case `peer status` is silent.
-    """
-
-    subject: str
-    problem: str
-    remedy: str
-    is_minor: bool = False
-
-    def __str__(self) -> str:
-        return f"{self.subject} {self.problem}; {self.remedy}"
-
-
-class WorkspaceHooks:
-    """An extension's reader of agents' directories. Paths are relative, and have slashes."""
-
-    def list_omissions(self, config: AgentConfig, *, with_minor: bool) -> Iterable[Omission]:
-        """Return the omissions of an engine's prompt. The minor ones can be slow to find."""
-        return ()
-
-    def list_instructions(self, config: AgentConfig) -> Iterable[str]:
-        """Return the paths of the instruction files and skills that are in use."""
-        return ()
-
-    def list_loaded_texts(self, config: AgentConfig) -> Iterable[str]:
-        """Return the instructions and notes as far as an engine's prompt has them."""
-        return ()
-
-    def check_edit(self, config: AgentConfig, path: str, previous: str, content: str) -> None:
-        """Raise `UsageError` if a file's new content would give a model more or less than that."""
 
 
 def parse_grants(values: Sequence[str]) -> list[str]:

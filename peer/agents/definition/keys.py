@@ -1,4 +1,4 @@
-"""The top-level keys of `agent.toml` that the core defines, apart from `routines`."""
+"""The top-level keys of `agent.toml` apart from `routines`, `connections` and the engines'."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import PurePath
 
 from peer.agents.definition.config import MAX_KEEP_DAYS
 from peer.agents.definition.directory import read_answer_file
+from peer.agents.definition.engine_keys import ENGINE_KEYS
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.agents.definition.paths import shorten_path
 from peer.home.extension_points import list_hooks
@@ -28,7 +29,7 @@ _MAX_ANSWER_FILES = 10
 def list_keys() -> dict[str, AgentKey]:
     """Return the keys of the core and of the extensions, by name."""
     added = [key for hooks in list_hooks(DefinitionHooks) for key in hooks.keys]
-    return {key.name: key for key in (*_KEYS, *added)}
+    return {key.name: key for key in (*_KEYS, *ENGINE_KEYS, *added)}
 
 
 def _parse_role(text: str, request: AgentRequest) -> str:

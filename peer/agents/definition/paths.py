@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
-from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
+from peer.agents.definition.hooks import AgentRequest
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home.agent_facts import find_host_folder, is_agent_home
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in
 from peer.home.storage.paths import get_home_root, get_share_directory, list_identities
@@ -190,9 +190,7 @@ def select_read_folders(host: LocalPeer, name: str, config: AgentConfig) -> Read
 def _list_secret_paths(host: LocalPeer, name: str) -> dict[str, str]:
     """Return the paths whose files the agent `name` must not be given, with their descriptions."""
     reserved = _list_reserved_paths(host, load_other_agents(host, name))
-    for hooks in list_hooks(DefinitionHooks):
-        reserved = dict.fromkeys(hooks.list_private_paths(host), "which holds keys") | reserved
-    return reserved
+    return dict.fromkeys(list_private_paths(host), "which holds keys") | reserved
 
 
 def _list_reserved_paths(host: LocalPeer, others: Mapping[str, AgentConfig]) -> dict[str, str]:

@@ -12,14 +12,13 @@ from contextlib import suppress
 from pathlib import PurePath
 
 from peer.agents.definition.config import load_agent_config
-from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.journal.store import JournalStore
 from peer.agents.memory.passages import split_markdown, split_text
 from peer.agents.memory.store import MemoryStore, Passage, Source
 from peer.agents.peers import open_host
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.sender import find_message
-from peer.home.extension_points import list_hooks
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.platform.untrusted_files import open_untrusted_file
@@ -156,11 +155,7 @@ def _list_private_paths(agent: LocalPeer, directory: str) -> list[PurePath]:
     if agent.folder is None or not load_agent_config(agent.home).engines:
         return []
     with open_host(agent) as host:
-        paths = [
-            PurePath(path.casefold())
-            for hooks in list_hooks(DefinitionHooks)
-            for path in hooks.list_private_paths(host)
-        ]
+        paths = [PurePath(path.casefold()) for path in list_private_paths(host)]
     root = directory.casefold()
     return [path.relative_to(root) for path in paths if path.is_relative_to(root)]
 

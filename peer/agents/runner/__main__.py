@@ -9,8 +9,8 @@ and the agent has nothing more to do, that tick is left to the service.
 from __future__ import annotations
 
 import gc
+import os
 import sys
-from collections.abc import Callable
 from contextlib import suppress
 
 from peer.agents.peers import open_host
@@ -23,18 +23,18 @@ from peer.agents.snapshots.tracking import begin_tracking, compact_store, finish
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import TurnResult, TurnStore
 from peer.engines.environment import use_user_environment
+from peer.engines.file_names import CONVERSATIONS
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, Caller
 from peer.home.clock import sleep_ms
-from peer.home.extension_points import ExtensionPoint, list_hooks
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
 
-_RUNNERS = ExtensionPoint[Callable[[RunningTurn], TurnResult]]("runners")
 _LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
 _LOCK_RETRY_MS = 20
 _MAX_RETRY_WAIT_MS = 15_000
@@ -59,6 +59,10 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
             sleep_ms(_LOCK_RETRY_MS)
         if exchanges_copies(peer):
             _send_copies(peer)
+        if os.path.isdir(os.path.join(folder, CONVERSATIONS)):
+            from peer.agents.runner.conversations import delete_finished_conversations
+
+            delete_finished_conversations(peer)
         for hooks in list_hooks(TurnHooks):
             hooks.follow_turn(peer, host)
         if ticker_module and (_has_more_work(peer) or not delegate_tick(peer, host)):
@@ -112,12 +116,9 @@ def _run_turn(turn: RunningTurn) -> TurnResult:
         with use_user_environment(turn.host, ""), turn.prepare():
             if not turn.config.engines:
                 return run_command(turn)
-            if run_engines := _RUNNERS.load("engine"):
-                return run_engines(turn)
-            raise UsageError(
-                "it has an engine, but no installed extension runs engines",
-                f"install one, or use `peer agent add {turn.peer.name}` with --run or --python",
-            )
+            from peer.agents.runner.engine.run import run_engines
+
+            return run_engines(turn)
     except (OSError, SomaError) as error:
         return TurnResult(error=f"cannot start: {error}", is_unavailable=True)
 

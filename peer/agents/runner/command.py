@@ -6,11 +6,9 @@ import os
 import sysconfig
 from collections import deque
 
-from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnResult
 from peer.home.agent_programs import list_named_programs
-from peer.home.extension_points import list_hooks
 from peer.home.processes.child_process import TaskProcess
 from peer.home.version import PEER_COMMAND
 from peer.platform.shell import build_shell_command
@@ -52,8 +50,10 @@ def run_command(turn: RunningTurn) -> TurnResult:
         last_error.extend(filter(None, [line.strip()]))
 
     briefing = turn.read_briefing()
-    for hooks in list_hooks(DefinitionHooks) if list_named_programs(config.command) else ():
-        briefing = hooks.escape_briefing(config.command, briefing)
+    for name in list_named_programs(config.command):  # None of them may expand a mention (MCP-3).
+        from peer.engines.selection.engines import load_engines
+
+        briefing = load_engines()[name].escape_argument(briefing)
     process = TaskProcess(
         command,
         config.directory,

@@ -25,7 +25,6 @@ from peer.agents.routines.slots import collect_runs
 from peer.agents.routines.status import summarize_problems
 from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.causes import collect_causes, list_happened_causes
-from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
 from peer.agents.turns.store import LINKED, TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
@@ -34,7 +33,6 @@ from peer.home import lock
 from peer.home.agent_facts import find_host_folder, is_handover_due, list_agent_folders
 from peer.home.caller import TURN_VARIABLE, get_turn_path
 from peer.home.clock import sleep_ms
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys
@@ -225,7 +223,9 @@ def end_dead_turn(peer: LocalPeer) -> None:
     """Record the failure of a turn whose process has died, and kill what it has left running."""
     if (turn := find_dead_turn(peer)) is None:
         return
+    from peer.agents.runner.conversations import collect_outside_files
     from peer.agents.runner.lifecycle import end_turn
+    from peer.agents.runner.protection import restore_directory
     from peer.agents.snapshots.tracking import finish_tracking
     from peer.home.processes.child_process import kill_leftover_processes
 
@@ -235,8 +235,9 @@ def end_dead_turn(peer: LocalPeer) -> None:
         if acquired:
             data_path = os.path.join(get_turn_folder(peer.folder, turn.id), DATA_FILE)
             kill_leftover_processes(peer.folder, data_path, TURN_VARIABLE)
-            for hooks in list_hooks(TurnHooks):
-                hooks.clean_up(peer)
+            collect_outside_files(peer)
+            with suppress(OSError):  # The next turn of an engine tries again, and reports it.
+                restore_directory(peer.folder)
             finish_tracking(peer)
             end_turn(peer, turn.id, TurnResult(error=KILLED, is_killed=True))
 

@@ -16,7 +16,6 @@ from typing import Any
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE
-from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.peers import open_host
 from peer.agents.snapshots import scan
 from peer.agents.snapshots.capture import decode_snapshot, encode_snapshot, take_snapshot
@@ -28,7 +27,7 @@ from peer.agents.snapshots.store import (
     has_record,
     open_store,
 )
-from peer.home.extension_points import list_hooks
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secrets import SecretDetector, is_environment_file
@@ -150,8 +149,7 @@ def _select_credentials(agent: LocalPeer, paths: Collection[str]) -> list[str]:
     with open_host(agent) as host:
         private = tuple(
             os.path.join(path, "").replace(os.sep, "/")[len(directory) + 1 :]
-            for hooks in list_hooks(DefinitionHooks)
-            for path in hooks.list_private_paths(host)
+            for path in list_private_paths(host)
             if path.startswith(os.path.join(directory, ""))
         )
     return sorted(

@@ -75,10 +75,6 @@ class TurnHooks:
         """Return sentences for the briefing's opening, about the agent's permissions."""
         return ()
 
-    def allows_insights(self, peer: LocalPeer) -> bool:
-        """Return whether a briefing may contain insights."""
-        return True
-
     def list_team_work(self, peer: LocalPeer) -> Iterable[AnnouncedWork]:
         """Return the current work of trusted peers, apart from their announcement items."""
         return ()
@@ -93,14 +89,6 @@ class TurnHooks:
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Act in a turn's process after the turn has ended."""
-
-    def clean_up(self, peer: LocalPeer) -> None:
-        """Undo the preparations for a turn whose process has died. The turn lock is held."""
-
-
-def are_insights_shown(peer: LocalPeer) -> bool:
-    """Return whether an agent's briefings may contain insights."""
-    return all(hooks.allows_insights(peer) for hooks in list_hooks(TurnHooks))
 
 
 def list_sections() -> list[BriefingSection]:

@@ -22,8 +22,7 @@ from peer.agents.definition.directory import (
     SKILLS_FOLDER,
     read_checklist,
 )
-from peer.agents.definition.hooks import WorkspaceHooks
-from peer.home.extension_points import list_hooks
+from peer.agents.workspace.reader import Workspace
 from peer.home.text import HIDDEN_CHARACTERS, format_count
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
@@ -135,9 +134,26 @@ def check_edit(config: AgentConfig, edit: Edit) -> EditPlan:
     max_bytes = MAX_CHECKLIST_BYTES if edit.path == CHECKLIST_FILE else MAX_FILE_BYTES
     if len(plan.after.encode()) > max(max_bytes, len(plan.before.encode())):
         raise UsageError(f"{edit.path} would exceed {max_bytes:,} bytes", "shorten it first")
-    for hooks in list_hooks(WorkspaceHooks):
-        hooks.check_edit(config, edit.path, plan.before, plan.after)
+    _check_prompt(config, edit.path, plan.before, plan.after)
     return plan
+
+
+def _check_prompt(config: AgentConfig, path: str, previous: str, content: str) -> None:
+    """Raise `UsageError` if a file's new content would give a model more or less than that."""
+    before = Workspace(config.directory)
+    after = Workspace(config.directory, {path: content})
+    # The agent may have written the imported file, which the diff does not show.
+    if imported := set(after.sources) - set(before.sources):
+        raise UsageError(f"the change would import {min(imported)}", "propose the text itself")
+    if not config.engines or path == CHECKLIST_FILE:
+        return
+    is_longer = len(content) > len(previous)
+    known = {omission.subject for omission in before.omissions} - {path if is_longer else ""}
+    for omission in after.omissions:
+        is_order = omission.subject in (path, *before.instructions, *before.skills)
+        if is_order and omission.subject not in known:
+            problem = f"with this change, {omission.subject} {omission.problem}"
+            raise UsageError(problem, omission.remedy)
 
 
 def _check_path(config: AgentConfig, path: str) -> None:
@@ -147,9 +163,8 @@ def _check_path(config: AgentConfig, path: str) -> None:
         if not read_checklist(config.directory):
             raise UsageError("a first checklist would start turns by itself", "add a routine")
         return
-    in_use = (
-        name for hooks in list_hooks(WorkspaceHooks) for name in hooks.list_instructions(config)
-    )
+    workspace = Workspace(config.directory)
+    in_use = map(workspace.resolve, [*workspace.instructions, *workspace.skills])
     if not path.endswith(".md") or path not in in_use:
         raise UsageError(
             f"{path[:80]!r} is not an instruction file or a skill",

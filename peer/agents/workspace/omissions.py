@@ -20,8 +20,7 @@ from peer.agents.definition.directory import (
     read_beginning,
     read_checklist,
 )
-from peer.agents.definition.hooks import Omission, WorkspaceHooks
-from peer.home.extension_points import list_hooks
+from peer.agents.workspace.reader import Omission, Workspace
 from peer.home.schedule import NEVER
 from peer.home.text import Row, one_line
 from peer.platform.untrusted_files import open_untrusted_file
@@ -48,8 +47,11 @@ _FRAMEWORK_FILES = {
 def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omission]:
     """Return an agent's omissions as its directory is now, the minor ones last or not at all."""
     omissions: list[Omission] = []
-    for hooks in list_hooks(WorkspaceHooks) if config.engines else ():
-        omissions += hooks.list_omissions(config, with_minor=with_minor)
+    if config.engines:
+        workspace = Workspace(config.directory)
+        omissions += workspace.omissions
+        if with_minor:  # These can be slow to find.
+            omissions += workspace.list_unloaded_files(config.answer_files)
     omissions += _check_checklist(config)
     omissions += _check_answer_files(config)
     # A command may be the framework itself, which then uses its own files.

@@ -15,6 +15,7 @@ import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePath
+from typing import NamedTuple
 
 from peer.agents.definition.directory import (
     ANSWER_INSTRUCTIONS,
@@ -27,7 +28,6 @@ from peer.agents.definition.directory import (
     SKILLS_FOLDER,
     list_entries,
 )
-from peer.agents.definition.hooks import Omission
 from peer.engines.catalog import list_equipment_paths
 from peer.engines.references import (
     MAX_REFERENCE_DEPTH,
@@ -55,6 +55,25 @@ _SKIPPED_FOLDERS = (".git", ".venv", "node_modules")
 _SPLIT_BYTES = 3  # A cut can leave this much of a character.
 _DAILY_NOTES = 2
 _DAILY_NOTE = re.compile(r"/(\d{4}-\d\d-\d\d)([^/]*)$")
+
+
+class Omission(NamedTuple):
+    """A file, skill or scheduled job that turns do not use, or use only in part.
+
+    Attributes:
+        subject: Its path in the directory, or a phrase that names it. An agent may have chosen it.
+        problem: The rest of the sentence that starts with the subject.
+        remedy: The fix.
+        is_minor: Whether the owner may well want it so, in which case `peer status` is silent.
+    """
+
+    subject: str
+    problem: str
+    remedy: str
+    is_minor: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.subject} {self.problem}; {self.remedy}"
 
 
 def list_skill_directories() -> list[str]:

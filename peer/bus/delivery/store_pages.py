@@ -12,7 +12,7 @@ from peer.home.extension_points import list_kinds_with
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.received import IncomingStream, StoredPage
 from soma_protocol import canonical
-from soma_protocol.messages import Item
+from soma_protocol.messages import Item, TaskNotifier
 from soma_protocol.page import (
     ALL,
     Page,
@@ -102,7 +102,7 @@ def store_page(
     epoch_ended = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
     stream = received.ensure_stream(page.stream, epoch_ended=epoch_ended)
     if header.audience != ALL:
-        answered = list_kinds_with("answered")
+        answered = (TaskNotifier.kind, *list_kinds_with("answered"))
         awaits_reply = all(
             isinstance(item, Item) and item.head.kind in answered for item in page.items
         )

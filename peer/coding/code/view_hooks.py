@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.coding.tasks.view_hooks import has_tasks
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.hooks import (
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem
 
 
 class CodeViewHooks(ViewHooks):

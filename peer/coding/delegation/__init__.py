@@ -9,7 +9,7 @@ from peer.home.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("memory", "sessions", "tasks")
+    requires = ("lessons", "sessions", "tasks")
     hooks = {
         "AttemptHooks": "attempt_hooks:DelegationAttemptHooks",
         "KnowledgeHooks": "knowledge_hooks:DelegationKnowledgeHooks",

@@ -9,9 +9,10 @@ from peer.coding.forge.pull_requests.state import has_unpublished_work
 from peer.coding.forge.storage.pull_requests import PullRequestStore
 from peer.coding.tasks.lifecycle.merge_records import is_for_pull_request
 from peer.coding.tasks.storage.rows import Task
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 
 
 class ForgeMergeHooks(MergeHooks):

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.coding.forge.schedule import list_poll_times
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.hooks import (
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem
 
 
 class ForgeViewHooks(ViewHooks):

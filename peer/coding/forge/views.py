@@ -15,10 +15,11 @@ from peer.coding.forge.storage.forge import (
 from peer.coding.forge.storage.pull_requests import PullRequestStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.tasks import summarize_task
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import Row, format_timestamp
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.trust.policy import show
 
 _STALE_AFTER_MS = 30 * 60_000

@@ -8,9 +8,10 @@ from peer.coding.code.merging.hooks import MergeHooks
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.questions import is_awaiting_user
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 
 
 class HandoffMergeHooks(MergeHooks):

@@ -1,49 +1,23 @@
-"""Add embeddings, warnings about removed paths, and lessons to shared knowledge."""
+"""Add lessons, and warnings about removed paths, to shared knowledge."""
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
 
 from peer.knowledge.hooks import KnowledgeHooks
-from peer.knowledge.settings import MEMORY
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable
     from contextlib import AbstractContextManager
 
     from peer.home.caller import Caller
     from peer.home.local_peer import LocalPeer
-    from peer.home.storage import Home
-    from peer.home.storage.paths import Identity
-    from peer.knowledge.hooks import PathHistory, SemanticSearch
-    from peer.knowledge.storage.index import NodeFilter
+    from peer.knowledge.hooks import PathHistory
     from soma_protocol.messages import Insight
 
 
 class MemoryKnowledgeHooks(KnowledgeHooks):
     """The additions of memory."""
-
-    def open_semantic_search(self, home: Home, folder: str, identity: Identity) -> SemanticSearch:
-        """Return the search with the embedding model."""
-        from peer.extensions.search.embedding.postgres import open_shared_index
-        from peer.extensions.search.embedding.search import ModelSearch
-        from peer.home.config.settings import load_settings
-
-        url = load_settings(folder, os.environ)[MEMORY].postgres
-        return ModelSearch(home, open_shared_index(url, identity))
-
-    def compare_meanings(
-        self, peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
-    ) -> dict[int, float]:
-        """Compare with the embedding model, unless `memory.inject` forbids that."""
-        # The model knows only English, and a simulation must not depend on its machine.
-        is_english = 2 * sum(map(str.isascii, text)) >= len(text)
-        if peer.folder is None or not is_english or peer.settings[MEMORY].inject != "yes":
-            return {}
-        from peer.extensions.search.embedding.search import compare_meanings
-
-        return compare_meanings(peer, text, node_filter, row_ids)
 
     def open_history(
         self, caller: Caller, open_peer: Callable[[], LocalPeer]

@@ -3,4 +3,3 @@
 from peer.home.storage.state_keys import IntKey
 
 TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the trigger index.
-VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")

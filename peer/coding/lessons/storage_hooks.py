@@ -1,4 +1,4 @@
-"""Delete the triggers and the vector of a knowledge node together with the node."""
+"""Delete the triggers of a knowledge node together with the node."""
 
 from __future__ import annotations
 
@@ -10,7 +10,4 @@ class MemoryStorageHooks(StorageHooks):
     """Keeps the indexes of memory consistent with the knowledge graph."""
 
     def delete_node(self, db: Database, row_id: int, published_id: str | None) -> None:
-        from peer.extensions.search.vectors import delete_vector
-
         db.write("DELETE FROM node_trigger WHERE node_row_id = ?", row_id)
-        delete_vector(db, row_id, published_id)

@@ -6,7 +6,7 @@ from peer.home.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("engines", "memory")
+    requires = ("lessons",)
     tables = "schema.sql"
     settings = {"sessions": "settings:SESSIONS"}
     hooks = {

@@ -11,6 +11,7 @@ from peer.coding.sessions.runtime.registry import (
     list_unrecorded_deaths,
 )
 from peer.coding.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
+from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
@@ -18,7 +19,7 @@ from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, Status, make_action_item
+from peer.interfaces.views.models import Status, make_action_item
 from peer.trust.policy import list_own_machines
 from soma_protocol.records import replace
 

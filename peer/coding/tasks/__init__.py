@@ -21,7 +21,6 @@ TASK_KINDS = (
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("engines",)
     tables = "schema.sql"
     settings = {"methods": "settings:CUSTOM_METHODS"}
     item_kinds = {

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.task_paths import get_skills_dir
+from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
@@ -17,7 +18,7 @@ from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, Status
+from peer.interfaces.views.models import Status
 from peer.trust.governance.goals import load_effective_charters
 
 if TYPE_CHECKING:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import os
 import re
+from typing import Literal
 
 from peer.engines.catalog import list_programs
-from peer.engines.environment import VariableKind
 from peer.engines.sandbox.account_paths import list_path_variables
 from peer.engines.sandbox.environment import select_variables
 from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
+
+# A `path` is a part of the account that names a file.
+VariableKind = Literal["general", "account", "path", "secret"]
 
 _KINDS: dict[str, VariableKind] = {
     **{name: "path" for name, _ in list_path_variables()},

@@ -14,13 +14,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.engines.environment import PROXY_VARIABLES
 from peer.engines.sandbox.kernel_settings import READ_ONLY_MOUNT
 from peer.engines.sandbox.policy import Sandbox, list_direct_hosts
 from peer.engines.sandbox.ports import build_listener_script
 from peer.engines.sandbox.proxy_log import UNSET_RECORDER, install_recorder
 from peer.engines.sandbox.toolchains import program_paths, system_directories
 from peer.home.storage.paths import get_default_home
+from peer.home.variables import PROXY_VARIABLES
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_posix, quote_posix
 from soma_protocol.errors import UsageError

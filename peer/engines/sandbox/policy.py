@@ -45,9 +45,9 @@ from peer.engines.sandbox.ports import (
     relay_port,
 )
 from peer.engines.sandbox.registries import REGISTRY_HOSTS
-from peer.engines.sandbox.secret_sources import list_secret_sources
 from peer.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.engines.settings import WORK
+from peer.home.config.channel_settings import list_token_sources
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import remove_stored_tokens
 from peer.home.storage.paths import (
@@ -397,7 +397,7 @@ def _credential_paths(peer: LocalPeer) -> list[str]:
     paths += list_account_paths(peer, os.environ)
     # Each of these settings holds either the name of a variable or the path of a file.
     paths += map(
-        os.path.expanduser, (*list_key_sources(peer.settings), *list_secret_sources(peer.settings))
+        os.path.expanduser, (*list_key_sources(peer.settings), *list_token_sources(peer.settings))
     )
     for pattern in SYSTEM_SECRETS:
         paths += [path for path in glob.glob(pattern) if os.access(path, os.R_OK)]

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 from peer.engines.sandbox.environment import allowed_environment
 from peer.engines.sandbox.launch import Launch
-from peer.engines.sandbox.secret_sources import list_secret_sources
 from peer.engines.settings import WORK
 from peer.home.caller import TASK_VARIABLE
+from peer.home.config.channel_settings import list_token_sources
 from peer.home.config.settings import strip_privileged_variables
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess, check_wrap_command
@@ -31,7 +31,7 @@ def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[s
     if not is_trusted:
         allowed = allowed_environment(os.environ, peer.settings[WORK].env.split())
         return remove_stored_tokens(peer.folder, allowed)
-    dropped = (*_DROPPED_VARIABLES, *_FORMER_SECRETS, *list_secret_sources(peer.settings))
+    dropped = (*_DROPPED_VARIABLES, *_FORMER_SECRETS, *list_token_sources(peer.settings))
     return {
         name: value
         for name, value in strip_privileged_variables(os.environ).items()

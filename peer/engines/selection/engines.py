@@ -13,7 +13,6 @@ from peer.engines.api.engine import ApiEngine
 from peer.engines.catalog import get_program, list_programs
 from peer.engines.connect.connector import list_connectors
 from peer.engines.connect.queries import is_logged_out
-from peer.engines.environment import override_environment
 from peer.engines.interface.command import CommandEngine
 from peer.engines.interface.engine import Engine, EngineEvent
 from peer.engines.interface.error_kinds import classify_message, is_model_limit
@@ -27,6 +26,7 @@ from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import remove_stored_tokens
 from peer.home.text import one_line
+from peer.home.variables import override_environment
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 

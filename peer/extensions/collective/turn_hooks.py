@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
-from peer.agents.turns.hooks import BriefingSection, TurnHooks, are_insights_shown
+from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import TypedRow, format_insight_age, one_line
 from peer.home.untrusted import quote_untrusted
+from peer.knowledge.settings import MEMORY
 from peer.trust.policy import build_classifier
 
 _SCANNED_TURNS = 200
@@ -113,7 +114,7 @@ def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Digest | None:
     is_new = all(
         turn.outcome != "done" for turn in peer.home[TurnStore].list_own_turns(_SCANNED_TURNS)
     )
-    if not (is_new and are_insights_shown(peer)):
+    if not (is_new and peer.settings[MEMORY].shows_insights):
         return None
     from peer.extensions.collective.mentor import build_digest
 

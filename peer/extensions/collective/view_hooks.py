@@ -7,6 +7,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from peer.extensions.collective import statistics
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import Identity, list_identities
 from peer.home.text import Row, format_count
@@ -15,7 +16,7 @@ from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, Status
+from peer.interfaces.views.models import Status
 from peer.trust.governance.authorization import get_authorization
 
 if TYPE_CHECKING:

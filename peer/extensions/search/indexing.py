@@ -1,4 +1,4 @@
-"""Keep the full-text index and the semantic index of a home current in ticks.
+"""Keep the semantic index of a home current in ticks.
 
 `peer knowledge index` leaves a marker in the home, which applies to all its present and future
 peers. The marker holds the model's directory, because a scheduled tick lacks the environment
@@ -8,14 +8,12 @@ variables that may have moved the cache. Without the marker, a tick never loads 
 from __future__ import annotations
 
 import os
-from contextlib import closing, suppress
+from contextlib import closing
 
-from peer.coding.lessons.state_keys import VECTOR_DELETION_FAILED_AT
+from peer.extensions.search.state_keys import VECTOR_DELETION_FAILED_AT
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys, statistics
 from peer.home.storage.paths import get_home_root, read_private, write_private
 from peer.knowledge.settings import MEMORY
-from soma_protocol.errors import HomeError
 
 MARKER_FILE = "embedding-model"
 MAX_EMBEDDINGS_PER_TICK = 250  # About five seconds of work.
@@ -30,28 +28,6 @@ def get_marker_path(folder: str) -> str:
 def enable_indexing(folder: str, model_dir: str) -> None:
     """Make ticks embed new items, for all peers of the home that has the identity in `folder`."""
     write_private(get_marker_path(folder), os.fsencode(model_dir))
-
-
-def prepare_for_hooks(peer: LocalPeer) -> None:
-    """Index new items and store the discredited authors, so that a prompt waits for neither."""
-    if peer.folder is None:
-        return
-    home = peer.home
-    summary = statistics.summarize_knowledge(home.db)
-    if not summary or summary == home.state.get(state_keys.KNOWLEDGE_STAMP):
-        return
-    from peer.coding.lessons.triggers.lookup import index_triggers
-    from peer.knowledge.reputation.scores import ReputationScorer
-    from peer.knowledge.storage.index import KnowledgeIndex
-
-    with suppress(HomeError):  # The next search does the work instead, or reports the error.
-        home[KnowledgeIndex].update(peer.progress)
-        index_triggers(home)
-        discredited = " ".join(ReputationScorer(home, peer.address).list_discredited())
-        with home.transaction(durable=False):
-            home.state.put_all(
-                {state_keys.KNOWLEDGE_STAMP: summary, state_keys.DISCREDITED_PEERS: discredited}
-            )
 
 
 def embed_new_items(peer: LocalPeer, problems: list[str]) -> None:

@@ -10,7 +10,7 @@ from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, ServiceHooks
 
 
-class MemoryServiceHooks(ServiceHooks):
+class SearchServiceHooks(ServiceHooks):
     """The hooks of this extension."""
 
     home_files = (MARKER_FILE,)

@@ -96,11 +96,6 @@ def has_bot(settings: Settings) -> bool:
     return bool(settings[TELEGRAM].chat or settings[DISCORD].user)
 
 
-def get_discord_token_source(settings: Settings) -> str:
-    """Return the variable or file with the Discord bot's token, which is hidden from agents."""
-    return settings[DISCORD].token
-
-
-def get_token_source(settings: Settings) -> str:
-    """Return the variable or file that holds the bot's token, which is hidden from agents."""
-    return settings[TELEGRAM].token
+def list_token_sources(settings: Settings) -> list[str]:
+    """Return the variables or files that hold the bots' tokens, which are hidden from agents."""
+    return [settings[TELEGRAM].token, settings[DISCORD].token]

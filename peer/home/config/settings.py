@@ -1,4 +1,4 @@
-"""Define the settings of the core, and load all settings from the file and the environment.
+"""Define the basic settings, and load all settings from the file and the environment.
 
 Precedence, highest first: a command-line option, an environment variable such as
 `PEER_SCHEDULE_CRON`, `settings.toml` in the peer's directory, and the defaults below. Each field of
@@ -26,6 +26,7 @@ from peer.home.config.setting_checks import (
 )
 from peer.home.config.setting_sections import Section, SettingValue, define_setting
 from peer.home.extension_points import ExtensionPoint
+from peer.home.manifest import import_member
 from peer.platform.encoding import open_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import NamedTuple, record, replace
@@ -88,10 +89,10 @@ class CheckSettings:
 
 @record(kw_only=True)
 class Settings:
-    """All settings of one peer. An extension's section is `settings[SECTION]`.
+    """All settings of one peer. A section without an attribute is `settings[SECTION]`.
 
     Attributes:
-        extension_values: The dotted name and the value of each configured setting of an extension.
+        section_values: The dotted name and the value of each configured setting of those.
         is_hosted: Whether the peer is an agent that another peer hosts.
     """
 
@@ -99,26 +100,26 @@ class Settings:
     run: RunSettings = RunSettings()
     messages: MessageSettings = MessageSettings()
     checks: CheckSettings = CheckSettings()
-    extension_values: tuple[tuple[str, SettingValue], ...] = ()
+    section_values: tuple[tuple[str, SettingValue], ...] = ()
     is_hosted: bool = False
 
     def __getitem__(self, section: Section[T]) -> T:
-        """Return the values of an extension's section."""
-        values: T = _build_section(section, self.extension_values, is_hosted=self.is_hosted)
+        """Return the values of a section that has no attribute."""
+        values: T = _build_section(section, self.section_values, is_hosted=self.is_hosted)
         return values
 
     def override(self, values: Mapping[str, SettingValue]) -> Settings:
         """Return a copy with other values, by dotted name. They are not validated."""
-        extension_values = dict(self.extension_values)
+        section_values = dict(self.section_values)
         sections: dict[str, Any] = {}
         for name, value in values.items():
             section, _, key = name.partition(".")
-            if section in _CORE_SECTIONS:
+            if section in _BASIC_SECTIONS:
                 current = sections.get(section, getattr(self, section))
                 sections[section] = replace(current, **{key: value})
             else:
-                extension_values[name] = value
-        return replace(self, extension_values=tuple(sorted(extension_values.items())), **sections)
+                section_values[name] = value
+        return replace(self, section_values=tuple(sorted(section_values.items())), **sections)
 
 
 @lru_cache(maxsize=256)
@@ -130,11 +131,24 @@ def _build_section(
     return section.build(own | section.hosted_values if is_hosted else own)
 
 
-_CORE_SECTIONS: dict[str, Section[Any]] = {
+_BASIC_SECTIONS: dict[str, Section[Any]] = {
     "schedule": Section("schedule", ScheduleSettings),
     "run": Section("run", RunSettings),
     "messages": Section("messages", MessageSettings),
     "checks": Section("checks", CheckSettings),
+}
+# These are imported only if they are used, because most commands need none of them.
+_DEFERRED_SECTIONS = {
+    "notify": "peer.home.config.channel_settings:NOTIFY",
+    "ping": "peer.home.config.channel_settings:PING",
+    "telegram": "peer.home.config.channel_settings:TELEGRAM",
+    "discord": "peer.home.config.channel_settings:DISCORD",
+    "work": "peer.engines.settings:WORK",
+    "api": "peer.engines.settings:MODEL_API",
+    "providers": "peer.engines.settings:PROVIDERS",
+    "engines": "peer.engines.settings:CUSTOM_ENGINES",
+    "acp": "peer.engines.settings:ACP_AGENTS",
+    "memory": "peer.knowledge.settings:MEMORY",
 }
 _DEFAULTS = Settings()
 
@@ -163,15 +177,15 @@ def environment_name(name: str) -> str:
 
 
 def strip_privileged_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """Remove the variables for the settings of extensions, which control commands and costs.
+    """Remove the variables of all but the basic sections, since they control commands and costs.
 
     The section need not be installed, because the variables of a removed one may hold secrets.
     """
-    core_prefixes = tuple(environment_name(f"{name}.") for name in _CORE_SECTIONS)
+    basic_prefixes = tuple(environment_name(f"{name}.") for name in _BASIC_SECTIONS)
     return {
         name: value
         for name, value in environment.items()
-        if not re.match(r"PEER_\w+_", name) or name.startswith(core_prefixes)
+        if not re.match(r"PEER_\w+_", name) or name.startswith(basic_prefixes)
     }
 
 
@@ -198,7 +212,7 @@ def list_secret_settings() -> list[str]:
 def load_settings(folder: str | None, environment: Mapping[str, str]) -> Settings:
     """Load a peer's settings from `settings.toml` and the environment.
 
-    An extension's section is imported only if the file or the environment has a value for it.
+    A section is imported only if the file or the environment has a value for it.
 
     Args:
         folder: The peer's directory. None uses only the defaults and the environment.
@@ -279,11 +293,14 @@ def parse_setting(name: str, text: str, source: str | None = None) -> SettingVal
 
 
 def _list_section_names() -> list[str]:
-    return [*_CORE_SECTIONS, *_EXTENSION_SECTIONS.list_names()]
+    return [*_BASIC_SECTIONS, *_DEFERRED_SECTIONS, *_EXTENSION_SECTIONS.list_names()]
 
 
 def _find_section(name: str) -> Section[Any] | None:
-    return _CORE_SECTIONS.get(name) or _EXTENSION_SECTIONS.load(name)
+    if name in _DEFERRED_SECTIONS:
+        section: Section[Any] = import_member(_DEFERRED_SECTIONS[name])
+        return section
+    return _BASIC_SECTIONS.get(name) or _EXTENSION_SECTIONS.load(name)
 
 
 def _iter_definitions(sections: Sequence[str] | None = None) -> Iterator[tuple[str, Any]]:

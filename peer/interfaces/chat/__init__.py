@@ -1,1 +1,13 @@
-"""The chat."""
+"""Tell the user what needs them, and take their replies, through `peer.channels`.
+
+__main__            The chat's process. It stays while the service runs, and otherwise scans once.
+sync                The scan, and the test notification.
+news                The list of notifications, and the machine that sends each.
+mail                Those about messages.
+reading             Handle each event of a chat once, and send the replies.
+drafts              The user's messages on their way to agents.
+buttons             The effect of a press.
+commands            The chat's commands.
+operation_commands  Those that are derived from operations.
+pairing             Connect a bot to its owner, for `peer config connect`.
+"""

@@ -1,6 +1,6 @@
 """The chat's process, which a tick starts with the recorded environment.
 
-    python -m peer.channels FOLDER '{"share": ..., "stays": ...}'
+    python -m peer.interfaces.chat FOLDER '{"share": ..., "stays": ...}'
 
 Without `stays`, it reads the chat, sends the due notifications and exits. With it, one thread sends
 and one reads each bot, until the service stops or restarts, or the installation, the peer's files,

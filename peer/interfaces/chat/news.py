@@ -17,15 +17,15 @@ from peer.channels.election import list_services_read_by
 from peer.channels.notification import ChatHooks, Notification, build_item_notification, quote_text
 from peer.channels.notifier_exchange import load_states
 from peer.channels.silence import build_silence_notification
+from peer.home.action_item import ActionItem
 from peer.home.agent_facts import list_agent_folders
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.interfaces.chat.mail import find_machine, list_mail
 from peer.interfaces.views.action_items import list_action_items
-from peer.interfaces.views.approvals import suggest_decision
-from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.trust.approvals.kinds import REMOTE_KIND, load_kind
+from peer.interfaces.views.models import make_action_item
+from peer.trust.approvals.kinds import REMOTE_KIND, load_kind, suggest_decision
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine

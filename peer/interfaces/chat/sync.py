@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from peer.bus.mail.updates import flush_outbox
 from peer.channels import notifier_exchange as notifiers
@@ -12,6 +13,7 @@ from peer.channels.bots.base import SendError
 from peer.channels.delivery import Channel, deliver_notifications
 from peer.channels.notification import ChatHooks, Notification
 from peer.channels.quiet_hours import find_quiet_end_ms, read_quiet_hours
+from peer.channels.scan import READ_LOCK, is_scan_due
 from peer.channels.silence import has_dead_host
 from peer.channels.state_keys import NOTIFICATION_DUE_AT, NOTIFIER_STATE
 from peer.channels.target_state import HANDOVER_MS, load_progress
@@ -19,6 +21,7 @@ from peer.channels.targets import list_channels
 from peer.channels.wire import NotifierState
 from peer.home import lock
 from peer.home.clock import sleep_ms
+from peer.home.config.settings import load_settings
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.chat.news import list_notifications, open_agents
@@ -169,3 +172,14 @@ def _select_for_channel(
         elif missing and channel.is_own:
             may_learn = is_new and all(is_own_machine(peer, address) for address in missing)
             yield entry._replace(held_until_ms=known_at_ms) if may_learn else entry
+
+
+def send_due(peer: LocalPeer) -> None:
+    """Send the due notifications, unless the service does. A tick must not wait for this."""
+    # The holder of the lock scans too.
+    if not is_scan_due(peer) or lock.is_held(peer.folder, READ_LOCK):
+        return
+    if peer.folder is not None:  # A target that the user has removed must not be used again.
+        with suppress(UsageError):
+            peer.settings = load_settings(peer.folder, os.environ)
+    sync_notifications(peer)

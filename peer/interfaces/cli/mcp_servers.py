@@ -16,7 +16,6 @@ from peer.agents.connections.approvals import clear_problem
 from peer.agents.connections.permissions import matches_pattern
 from peer.agents.connections.secrets import mask_secrets, save_secret
 from peer.agents.connections.transport import (
-    MCP_TRANSPORTS,
     Call,
     LoginRequiredError,
     Tool,
@@ -63,7 +62,7 @@ class ServerImport:
         self._new = [server for server in self._servers if server.name not in known]
         usable = [server for server in self._new if not server.problem]
         may_ask = plan.previous is None and not yes and is_terminal(sys.stdin)
-        if usable and may_ask and not is_wanted and MCP_TRANSPORTS.list_names():
+        if usable and may_ask and not is_wanted:
             names = ", ".join(server.name for server in usable)
             is_wanted = click.confirm(f"Import {names} from {MCP_FILE}?", err=True)
         self._is_wanted = is_wanted
@@ -135,9 +134,9 @@ def finish_servers(
 def _connect(
     agent: LocalPeer, host: LocalPeer, server: Connection, prompt: TerminalLogin | None
 ) -> ToolListing:
-    create_transport = MCP_TRANSPORTS.load("mcp")
-    assert create_transport is not None  # The definition has been checked.
-    with closing(create_transport(agent, host, server)) as transport:
+    from peer.agents.connections.mcp_client.transport import McpTransport
+
+    with closing(McpTransport(agent, host, server)) as transport:
         try:
             return transport.connect()
         except LoginRequiredError:
@@ -170,10 +169,9 @@ def _suggest_tools(agent: LocalPeer, server: Connection, tools: Sequence[Tool]) 
 
 def log_in(agent: LocalPeer, host: LocalPeer, server: Connection) -> None:
     """Let the user log in to a remote server, or raise `SomaError`."""
-    create_transport = MCP_TRANSPORTS.load("mcp")
-    if create_transport is None:
-        raise UsageError("no installed extension reaches MCP servers", "install `engines`")
-    with closing(create_transport(agent, host, server)) as transport:
+    from peer.agents.connections.mcp_client.transport import McpTransport
+
+    with closing(McpTransport(agent, host, server)) as transport:
         transport.log_in(TerminalLogin())
     clear_problem(agent, server.name)
 

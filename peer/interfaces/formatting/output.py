@@ -1,7 +1,7 @@
 """Print a command's result as one JSON document or as text.
 
 Text from other peers is sanitized so that it cannot control the terminal; see
-`peer.interfaces.formatting.terminal`. With `--json`, stdout holds only the document.
+`peer.home.sanitize`. With `--json`, stdout holds only the document.
 
 A write to stdout can fail. After `print_result` that fails the command. After `print_committed` it
 does not, because the change has already been made. A command calls `ensure_output_written` before
@@ -49,9 +49,9 @@ def sanitize_text(text: str) -> str:
     """Replace control and invisible characters with visible codes such as `<1b>`."""
     if text.isascii() and text.isprintable():
         return text
-    from peer.interfaces.formatting import terminal
+    from peer.home import sanitize
 
-    return terminal.sanitize_text(text)
+    return sanitize.sanitize_text(text)
 
 
 def sanitize_line(text: str) -> str:
@@ -137,7 +137,7 @@ def encode_json(value: Any) -> str:
         text = json.dumps(value, default=_record_to_json)
     if text.isascii() and "\x7f" not in text:
         return text
-    from peer.interfaces.formatting.terminal import escape_json
+    from peer.home.sanitize import escape_json
 
     return escape_json(text)
 

@@ -24,7 +24,8 @@ from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
     from peer.agents.status import AgentSummary
-    from peer.interfaces.views.models import ActionItem, Neighbour, Status
+    from peer.home.action_item import ActionItem
+    from peer.interfaces.views.models import Neighbour, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.

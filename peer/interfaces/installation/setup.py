@@ -19,6 +19,7 @@ from peer.home.git_remote.access import describe_unattended_problem
 from peer.home.storage.location import diagnose_network_drive
 from peer.home.storage.paths import Identity, get_identity_dir, list_identities
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.installation.engine_step import EngineSetup
 from peer.interfaces.installation.network import NetworkChoice, is_local_share
 from peer.interfaces.installation.setup_steps import SETUP_STEPS, SetupResult, SetupStep
 from peer.interfaces.installation.uninstall import set_aside_local_network
@@ -72,7 +73,8 @@ def plan_setup(
     folder = None
     if identity := network.identity:
         folder = get_identity_dir(home, "peers", identity.address, identity.network)
-    steps = [step_type(home, options) for step_type in reversed(SETUP_STEPS.load_all())]
+    step_types = (*reversed(SETUP_STEPS.load_all()), EngineSetup)
+    steps = [step_type(home, options) for step_type in step_types]
     missing: list[str] = []
     for step in steps:
         step.plan(folder, may_ask=may_ask)

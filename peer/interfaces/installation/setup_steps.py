@@ -57,9 +57,9 @@ class SetupResult:
 
 
 class SetupStep:
-    """An extension's part of one setup. The methods are called in the order of their definition.
+    """One part of a setup. The methods are called in the order of their definition.
 
-    A step is shown and applied before those of the extensions that it requires, and checked after.
+    An extension's step is shown and applied before that of the engines, and checked after it.
 
     Attributes:
         home: The home directory.

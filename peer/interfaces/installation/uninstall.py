@@ -16,6 +16,7 @@ from itertools import pairwise, product
 
 from peer.agents.runner.launcher import end_dead_turn
 from peer.engines.environment import RECORD_FILE
+from peer.engines.sandbox.launch import tools_directory
 from peer.home import keys, lock, marks
 from peer.home.agent_access import FORMER_HOME
 from peer.home.extension_points import list_hooks
@@ -36,6 +37,7 @@ from peer.service.hooks import ServiceHooks, UninstallStep
 from peer.service.scheduling import service, systemd
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.install import list_jobs, remove_schedule
+from peer.service.tick.channels import CHAT_MODULE, PING_MODULE
 from peer.trust.governance.home_peers import inspect_reach
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
@@ -58,9 +60,9 @@ _STOP_TIMEOUT_MS = 5_000
 
 def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
     """Return the steps that reverse the setup of a home, and with `purge` delete its data."""
-    extra_steps = [
-        step for hooks in list_hooks(ServiceHooks) for step in hooks.plan_uninstall(home)
-    ]
+    extra_steps = [*_plan_sandbox_removal()]
+    for hooks in list_hooks(ServiceHooks):
+        extra_steps += hooks.plan_uninstall(home)
     steps = [step for step in extra_steps if not step.is_shared]
     jobs = list(list_jobs())
     steps += [
@@ -160,10 +162,21 @@ def _list_peer_folders(home: str) -> list[str]:
     return _glob(home, _DATA_PATTERNS[0])
 
 
+def _plan_sandbox_removal() -> Iterator[UninstallStep]:
+    if os.path.isdir(tools := tools_directory()):
+        description = f"delete the sandbox in {tools}"
+        yield UninstallStep(description, lambda: delete_tree(tools), is_shared=True)
+
+
 def _find_processes(home: str) -> list[int]:
     """Return the PIDs of a home's services, workers, turns and scheduled ticks."""
     names = [name for hooks in list_hooks(ServiceHooks) for name in hooks.background_commands]
-    modules = ["peer.agents.runner", *(name for name in names if "." in name)]
+    modules = [
+        "peer.agents.runner",
+        CHAT_MODULE,
+        PING_MODULE,
+        *(name for name in names if "." in name),
+    ]
     pids = []
     for pid in processes.list_pids():
         command = processes.read_command_line(pid)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from peer.engines.connect.environment import repair_forwarded_variables
 from peer.home.caller import TASK_VARIABLE, TURN_VARIABLE, UNREGISTERED, act_for_turn, get_turn_path
 from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.interfaces.api.hooks import CommandHooks
@@ -90,6 +91,8 @@ def build_server(
     toolbox = Toolbox(locator, ToolRunner(locator, get_session_id))
     if kind == "session":  # The tools of a task depend on its rights, which its extension knows.
         toolbox.add(*list_operation_handlers(kind))
+    else:
+        repair_forwarded_variables()
     for add_tools in _TOOLS.load_all(kind):
         add_tools(toolbox)
     return toolbox.build_server()
@@ -115,6 +118,7 @@ def _add_turn_tools(toolbox: Toolbox, turn_folder: str) -> None:
         from peer.interfaces.mcp.connection_tools import add_connection_tools
 
         add_connection_tools(toolbox, turn_folder, connections)
+    repair_forwarded_variables()
     for add_tools in _TOOLS.load_all("turn"):
         add_tools(toolbox)
 

@@ -6,7 +6,7 @@ These operations take a handle, because they must work while the settings are in
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Annotated, Any, Literal
 
 from peer.engines.environment import record_user_environment
@@ -15,6 +15,7 @@ from peer.home.agent_facts import find_host_folder
 from peer.home.config import settings, settings_editor
 from peer.home.config.settings import ResolvedSetting
 from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, describe_schedule, parse_optional_schedule
 from peer.home.storage.paths import get_home_root
 from peer.interfaces.formatting import output
@@ -91,9 +92,32 @@ def set_setting(
         lines += [
             Note(f"warning: the environment variable {row['environment']} overrides this setting")
         ]
-    for hooks in list_hooks(ServiceHooks):
-        lines += map(Note, hooks.apply_setting(lambda: peer.local, name, str(row["value"])))
+    lines += map(Note, _apply_setting(lambda: peer.local, name, str(row["value"])))
     return Result(row, lines)
+
+
+def _apply_setting(open_peer: Callable[[], LocalPeer], name: str, value: str) -> Iterator[str]:
+    """Do the part of a setting's change that cannot wait for a tick, and yield any notes."""
+    if name in ("work.light", "work.normal", "work.hard", "work.expose_login"):
+        from peer.engines.selection.status import list_engine_programs
+
+        known = list_engine_programs(open_peer())
+        for engine in (entry.partition(":")[0] for entry in value.split()):
+            if engine not in known:
+                yield f"warning: unknown engine {engine}; run `peer agent engines` to list them"
+    elif name.startswith(("notify.", "telegram.", "discord.")):
+        from peer.channels.notifier_exchange import forget_removed_targets, share_targets
+
+        peer = open_peer()
+        # Ticks will now start work from the chat, and a scheduler lacks the user's PATH.
+        if name in ("telegram.chat", "discord.user"):
+            record_user_environment(peer)
+        share_targets(peer)
+        forget_removed_targets(peer)
+        if name == "notify.urls" and value:
+            yield f"send a test with `peer config test-notification --as {peer.name}`"
+    for hooks in list_hooks(ServiceHooks):
+        yield from hooks.apply_setting(open_peer, name, value)
 
 
 @operation(

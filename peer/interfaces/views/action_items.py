@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from peer.bus.delivery import key_state
 from peer.bus.mail.mailbox import POLL_TIMEOUT_S
 from peer.home import marks
+from peer.home.action_item import ActionItem
 from peer.home.encryption.keyring import (
     HoldReason,
     get_hold_reason,
@@ -35,7 +36,7 @@ from peer.interfaces.views.approvals import list_approval_items
 from peer.interfaces.views.hooks import (
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.interfaces.views.questions import list_agent_messages, list_direct_questions
 from peer.membership.stewards.verify import list_signed_halts
 from peer.trust.governance.authorization import get_authorization

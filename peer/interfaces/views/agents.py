@@ -11,10 +11,11 @@ from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.agents.workspace.omissions import list_omissions
+from peer.home.action_item import ActionItem
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from soma_protocol.records import replace
 
 _MAX_NAMES_CHARS = 400

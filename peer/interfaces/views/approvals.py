@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.interfaces.views.models import ActionItem
 from peer.membership.stewards.verify import describe_decision_signers
 from peer.trust.approvals.decisions import list_approvals, list_pending
+from peer.trust.approvals.kinds import suggest_decision
 from peer.trust.approvals.store import Approval
 from soma_protocol.records import replace
 
@@ -45,18 +46,3 @@ def list_approval_items(peer: LocalPeer) -> Iterator[ActionItem]:
             request.sender,
             request.request,
         )
-
-
-def format_id(approval: Approval) -> str:
-    """Return the shortest form of an ID that is suggested for a decision."""
-    return approval.id[:8] if approval.decider == "steward" else approval.id
-
-
-def suggest_decision(request: Approval) -> str:
-    """Return the next step for an open request."""
-    id = format_id(request)
-    if request.decider == "user":
-        return request.obstacle or f"to approve it, run `peer approve {id}`"
-    if request.request:
-        return f"run `peer steward approve {id}` or `peer steward deny {id}`"
-    return f"a steward must run `peer steward approve {id}` on the machine that has their key"

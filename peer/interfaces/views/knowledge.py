@@ -8,7 +8,7 @@ from peer.agents.memory.search import search_memory
 from peer.agents.turns.store import TurnStore
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.hooks import KnowledgeHooks, PathHistory
+from peer.knowledge.hooks import KnowledgeHooks, PathHistory, open_semantic_search
 from peer.knowledge.insights.curation.caveats import list_caveats
 from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
@@ -38,19 +38,13 @@ def search_knowledge(
     if (context := describe_caller(home, peer.caller)) and not context.may_read_private:
         query = replace(query, private=False)
     squads = load_own_squads(home, peer.identity) if home.nodes.has_squad_items() else ()
-    # A simulated peer must not depend on the models of this machine.
-    searches = (
-        hooks.open_semantic_search(home, peer.folder, peer.identity)
-        for hooks in list_hooks(KnowledgeHooks)
-        if hybrid and peer.folder
-    )
     search = KnowledgeSearch(
         home,
         peer.address,
         peer.clock.wall_ms(),
         partial(filter_searchable, peer) if peer.caller.is_agent else None,
         squads=None if all_squads else squads,
-        semantic=next(filter(None, searches), None),
+        semantic=open_semantic_search(peer) if hybrid else None,
         history=_open_history(peer),
         memory=partial(search_memory, peer),
         omitted_ids={cause.subject for cause in home[TurnStore].list_causes("pending")},

@@ -8,6 +8,7 @@ from contextlib import suppress
 from peer.bus.mail.hooks import get_routing
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.action_item import ActionItem
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, format_author
 from peer.home.item_kinds import load_stored_item
@@ -15,7 +16,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import format_count, format_timestamp, one_line
-from peer.interfaces.views.models import ActionItem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids, list_own_machines
 from soma_protocol import DAY_MS

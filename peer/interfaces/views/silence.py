@@ -19,10 +19,11 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.status import AgentSummary
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.mailbox import POLL_TIMEOUT_S, REPLY_KINDS
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import call_with_timeout
 from peer.home.storage import state_keys
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, ShareError
 from soma_registry.inbox import list_inbox

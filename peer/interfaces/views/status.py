@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from peer.bus.health import liveness
 from peer.home import lock
+from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
@@ -20,7 +21,7 @@ from peer.interfaces.views.hooks import (
     ViewHooks,
     refresh_views,
 )
-from peer.interfaces.views.models import ActionItem, Goal, Neighbour, Status
+from peer.interfaces.views.models import Goal, Neighbour, Status
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.membership.stewards.confirmations import collect_confirmations, describe_confirmations
 from peer.membership.stewards.verify import list_signed_goals, list_signed_halts

@@ -22,7 +22,6 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import format_size
 from peer.interfaces.operation import find_operation
 from peer.interfaces.views.action_items import list_action_items
-from peer.interfaces.views.approvals import suggest_decision
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web import (
     actions,
@@ -49,6 +48,7 @@ from peer.interfaces.web.models import (
     Pages,
 )
 from peer.membership.stewards.describe import format_key_fingerprint
+from peer.trust.approvals.kinds import suggest_decision
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 

@@ -28,11 +28,13 @@ from peer.service.daemon.bridges import HostedBridges
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.service.hooks import Pace, ServiceHooks
+from peer.service.tick.channels import should_start_resident
 from peer.service.tick.runner import record_failed_tick, run_monitored_tick
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 
 EmitEvent = Callable[..., None]
+_MIN_CHAT_RESTART_MS = 2_000  # Between the ticks that restart the chat's process.
 MIN_COOLDOWN_MS = 20
 MAX_BUSY_COOLDOWN_MS = 2_000
 MAX_IDLE_BACKOFF_MS = 5_000
@@ -210,14 +212,16 @@ class DaemonLoop:
         except ShareError as error:
             self._handle_outage(error)
             return None
-        return self._get_send_reason() or self._get_extension_reason()
+        return self._get_send_reason() or self._get_background_reason()
 
-    def _get_extension_reason(self) -> str | None:
-        """Return a reason to tick if the interval of a pace is over, or an extension has one."""
+    def _get_background_reason(self) -> str | None:
+        """Return a reason to tick if a pace is due, the chat has ended, or an extension has one."""
         elapsed_ms = self._now_ms() - self._last_tick_ms
         for pace in self._paces:
             if 0 < pace.interval_ms <= elapsed_ms:
                 return pace.reason
+        if elapsed_ms >= _MIN_CHAT_RESTART_MS and should_start_resident(self._peer):
+            return "home"
         for hooks in list_hooks(ServiceHooks):
             if reason := hooks.find_tick_reason(self._peer, elapsed_ms, self._last_tick_wall_ms):
                 return reason

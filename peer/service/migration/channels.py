@@ -19,7 +19,7 @@ _BACKLOG_MS = 7 * DAY_MS
 
 
 def migrate_chat(peer: LocalPeer, agents: Sequence[LocalPeer]) -> Iterator[str]:
-    """Convert each target's progress, and yield the changes; see `ServiceHooks.migrate`."""
+    """Convert each target's progress, and yield the changes of behaviour."""
     state = peer.home.state
     for target in state.list_suffixes(_SENT_KEYS):
         save_progress(peer, target, _convert_progress(peer, agents, target))

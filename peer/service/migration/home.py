@@ -28,6 +28,7 @@ from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import Home, open_home_in, paths, state_keys
 from peer.service.hooks import ServiceHooks
 from peer.service.migration.agents import convert_agent, convert_config
+from peer.service.migration.channels import migrate_chat
 from peer.service.migration.tables import OldDatabase, convert_rows
 from peer.service.scheduling.service import wait_until
 from peer.trust.policy import list_own_machines
@@ -177,8 +178,8 @@ def _save_backup(folder: str) -> None:
 def _convert_host(
     peer: LocalPeer, agents: list[LocalPeer], changes: Mapping[str, list[str]]
 ) -> None:
-    """Run the extensions' conversions, and store the report. `changes` is by agent's directory."""
-    lines = [*_list_changes(peer, agents, changes)]
+    """Convert the remaining rows, and store the report. `changes` is by agent's directory."""
+    lines = [*_list_changes(peer, agents, changes), *migrate_chat(peer, agents)]
     lines += [line for hooks in list_hooks(ServiceHooks) for line in hooks.migrate(peer, agents)]
     text = f"{peer.name} was upgraded from version 0.5"
     report = "\n".join([f"{text}.", *(f"- {line}" for line in lines)])

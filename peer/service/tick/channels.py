@@ -9,7 +9,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.channels import MODULE, PING_MODULE
 from peer.channels.scan import (
     READ_LOCK,
     RESIDENT_LOCK,
@@ -31,6 +30,8 @@ from soma_protocol.errors import UsageError
 if TYPE_CHECKING:
     from subprocess import Popen
 
+CHAT_MODULE = "peer.interfaces.chat"  # The entry point of the chat's process.
+PING_MODULE = "peer.channels.ping"
 _MIN_RESTART_DELAY_MS = 1_000
 _MAX_RESTART_DELAY_MS = 300_000
 _MIN_PING_INTERVAL_MS = 45_000  # The service also ticks for each message.
@@ -78,7 +79,7 @@ def _start_chat(peer: LocalPeer) -> None:
     import json
 
     options = json.dumps({"share": peer.identity.share, "stays": peer.is_resident})
-    if child := _start_module(peer, MODULE, options):
+    if child := _start_module(peer, CHAT_MODULE, options):
         now_ms = _reap_children(peer)
         _started.append((child, now_ms))
 
@@ -137,7 +138,7 @@ def _start_ping(tick: Tick) -> None:
     _pings[:] = [child for child in children if child and child.poll() is None]
 
 
-ENDED = (
+CHANNEL_JOBS = (
     Job("chat", lambda tick: _start_chat(tick.peer), _is_process_needed, acts=False),
     Job("chat of the host", _start_chat_of_host, _has_news_for_host, acts=False),
     Job("ping", _start_ping, _is_ping_due, acts=False),

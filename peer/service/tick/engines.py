@@ -26,12 +26,12 @@ def _has_conversations(tick: Tick) -> bool:
 
 
 def _delete_conversations(tick: Tick) -> None:
-    from peer.agents.runner.engine.conversations import delete_finished_conversations
+    from peer.agents.runner.conversations import delete_finished_conversations
 
     delete_finished_conversations(tick.peer)
 
 
-RETENTION = (
+ENGINE_JOBS = (
     Job("cooldowns", _clear_cooldowns, _has_cooldowns),
     Job("conversations", _delete_conversations, _has_conversations, acts=False),
 )

@@ -39,6 +39,7 @@ from soma_protocol.messages import (
     PendingApprovals,
     Question,
     Relay,
+    TaskNotifier,
     UserDecision,
 )
 from soma_protocol.page import ALL, RESTRICTED
@@ -195,6 +196,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         from peer.agents.runner.control import receive_control
 
         receiver = receive_control
+    elif pending.kind == TaskNotifier.kind:
+        from peer.channels.notifier_exchange import receive_state
+
+        receiver = receive_state
     if handler is None and receiver is None:
         return []
     problems = []

@@ -29,6 +29,7 @@ from peer.home.storage.join_files import is_joining
 from peer.home.storage.paths import DATABASE_FILE
 from peer.home.storage.problems import Problem
 from peer.home.tick_report import TickReport
+from peer.service.tick.channels import CHANNEL_JOBS
 from peer.service.tick.jobs import Tick
 from peer.service.tick.phases import run_locked_tick
 from peer.trust.governance.admissions import expects_joiners
@@ -85,6 +86,7 @@ def _run_linked_tick(peer: LocalPeer) -> TickReport:
 def _start_background_work(tick: Tick) -> None:
     """Start the processes that the tick's results need. They do not need the shared folder."""
     with suppress(HomeError):
+        tick.run_jobs(CHANNEL_JOBS)
         tick.run_stage("ended")
         if tick.peer.is_resident or expects_joiners(tick.peer):
             from peer.service.scheduling.demand import update_service_demand

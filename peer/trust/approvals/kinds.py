@@ -196,3 +196,18 @@ def record_shown(peer: LocalPeer, kind: str, subject: str, digests: Iterable[str
         store.delete(kind=kind, subject=subject, state="shown")
         for digest in set(digests).difference(load_digests(peer, kind, subject)):
             store.save(Approval("", kind, subject, digest, state="shown"))
+
+
+def format_id(approval: Approval) -> str:
+    """Return the shortest form of an ID that is suggested for a decision."""
+    return approval.id[:8] if approval.decider == "steward" else approval.id
+
+
+def suggest_decision(request: Approval) -> str:
+    """Return the next step for an open request."""
+    id = format_id(request)
+    if request.decider == "user":
+        return request.obstacle or f"to approve it, run `peer approve {id}`"
+    if request.request:
+        return f"run `peer steward approve {id}` or `peer steward deny {id}`"
+    return f"a steward must run `peer steward approve {id}` on the machine that has their key"

@@ -22,7 +22,7 @@ from peer.home.extension_points import list_kinds_with
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from soma_protocol.errors import HumanNeededError, SecretError
-from soma_protocol.messages import Body, Insight
+from soma_protocol.messages import Body, Insight, TaskNotifier
 from soma_protocol.records import replace
 
 BodyT = TypeVar("BodyT", bound=Body)
@@ -132,7 +132,7 @@ def screen_bodies(
     Raises:
         SecretError: An item is not automatic, and has a secret that the caller may not send.
     """
-    unscreened = list_kinds_with("unscreened")
+    unscreened = (TaskNotifier.kind, *list_kinds_with("unscreened"))
     detector = detector or SecretDetector(peer)
     if is_automatic:
         mask = detector.mask if is_public else detector.mask_own

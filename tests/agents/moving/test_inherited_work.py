@@ -177,7 +177,6 @@ def test_call_after_an_absence_waits_for_news(
     assert (len(delays_ms) - 1, len(shop.requests)) == (minutes, calls)
 
 
-@pytest.mark.extensions("engines")
 @pytest.mark.parametrize("moves_back", [False, True])
 def test_restored_machine_cleans_up_after_the_turn_in_which_it_died(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, moves_back: bool
@@ -191,7 +190,7 @@ def test_restored_machine_cleans_up_after_the_turn_in_which_it_died(
     shop.move()
     shop.laptop("tick")
     cleaned: list[str] = []
-    monkeypatch.setattr("peer.agents.runner.engine.protection.restore_directory", cleaned.append)
+    monkeypatch.setattr("peer.agents.runner.protection.restore_directory", cleaned.append)
     if moves_back:
         shop.move(shop.server, living=shop.laptop)
     else:

@@ -7,9 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
-from peer.agents.runner import __main__ as runner
 from peer.agents.runner import lifecycle
-from peer.agents.runner.context import RunningTurn
 from peer.agents.status import list_agents
 from peer.agents.turns.limits import build_agent_status, pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
@@ -17,7 +15,7 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.membership.stewards.halts import sign_halt, sign_resume
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
-from tests.support.turns import OWNER, Team
+from tests.support.turns import Team
 
 
 def list_needs(team: Team) -> list[tuple[str, str]]:
@@ -171,16 +169,6 @@ def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) 
         resume_agent(team["reader"])
     team.run(2)
     assert team.list_texts("reader") == [["Wait."]]
-
-
-@pytest.mark.costly
-def test_engine_without_its_extension_pauses_the_agent(make_team, monkeypatch) -> None:
-    monkeypatch.setattr(runner._RUNNERS, "load", lambda name: None)
-    team = make_team(research=lambda turn: None)
-    team.configure("research", engines=("claude",))
-    result = runner._run_turn(RunningTurn(team["research"], team[OWNER], 1))
-    assert result.is_unavailable
-    assert "no installed extension" in result.error
 
 
 @pytest.mark.costly

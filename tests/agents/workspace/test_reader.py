@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.agents.definition.config import AgentConfig
-from peer.agents.runner.engine.protection import protect_directory
+from peer.agents.runner.protection import protect_directory
 from peer.agents.workspace.edits import Edit, check_edit
 from peer.agents.workspace.reader import MAX_WORKSPACE_BYTES, Workspace
 from soma_protocol.errors import UsageError

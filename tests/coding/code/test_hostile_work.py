@@ -22,7 +22,6 @@ from tests.support.tasks.cli import claim_next_task, open_local_peer
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("chat")
 def test_command_that_checks_another_peers_task_result_inherits_no_secret_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

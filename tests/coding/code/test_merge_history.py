@@ -253,7 +253,6 @@ def test_into_uses_the_check_of_that_branch_and_one_repository(
     assert read_states(shop, task, other) == "merged offered"
 
 
-@pytest.mark.extensions("forge")
 def test_diff_and_merge_keep_to_the_current_repository(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,7 +68,6 @@ def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: E
         assert (CHANGED_TEST in text) == (evidence == "tests_changed")
 
 
-@pytest.mark.extensions("chat")
 def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: LocalPeer) -> None:
     from peer.interfaces.chat.news import list_notifications  # noqa: PLC0415
 

@@ -139,7 +139,6 @@ def test_plan_shares_one_snapshot_and_is_new_only_after_an_edit(shop: Repository
         assert len({task.code.queue for task in submitted.tasks}) == 1
 
 
-@pytest.mark.extensions("forge")
 def test_merge_changes_only_files_while_the_work_is_uncommitted(shop: RepositoryPeer) -> None:
     from peer.coding.forge.pull_requests.publish import publish_tasks  # noqa: PLC0415
 

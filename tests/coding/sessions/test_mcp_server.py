@@ -29,7 +29,6 @@ def extract_cursor(text: str) -> str:
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("handoff")
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
     """PROOF-1: every order is shown with its signer. Only a plan is not a scalar argument."""
     peer("charter", "goal", "add", "clean", "Clean up.")

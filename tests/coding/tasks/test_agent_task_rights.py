@@ -87,7 +87,6 @@ def test_task_publishes_nothing(team: Team) -> None:
     assert (get_task(team).state, list_lessons(team[OWNER])) == ("done", [])
 
 
-@pytest.mark.extensions("delegation")
 def test_task_gets_none_of_the_hosts_insights(team: Team) -> None:
     """TEAM-80."""
     host = team[OWNER]

@@ -144,7 +144,6 @@ def test_recurring_task_requests_approval_for_each_occurrence() -> None:
         assert len(homes.list_approvals(core)) == request_count
 
 
-@pytest.mark.extensions("code")
 def test_task_verification_command_needs_the_same_permission_as_a_shell_task() -> None:
     network = make_governed_network(make_run_rule("shell", "approve"))
     core = network.peers["core"]

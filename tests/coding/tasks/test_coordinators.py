@@ -346,7 +346,6 @@ def send_commit(night: Night, task: Task, action: str, commit: str) -> None:
 
 
 @pytest.mark.costly
-@pytest.mark.extensions("code")
 def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
     night: Night, repository_task: Task
 ) -> None:
@@ -360,7 +359,6 @@ def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("code")
 def test_unconfirmed_rebase_does_not_set_a_moved_task_back(
     night: Night, repository_task: Task
 ) -> None:

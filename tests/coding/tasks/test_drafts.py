@@ -92,7 +92,6 @@ def test_submitter_refuses_a_draft_that_exceeds_the_request(core: LocalPeer, lin
             accept(core, task)
 
 
-@pytest.mark.extensions("code")
 def test_tasks_get_the_requests_files_and_remaining_budget(core: LocalPeer, tmp_path: Path) -> None:
     """PLAN-1."""
     spec = tmp_path / "spec.md"
@@ -123,7 +122,6 @@ def test_plan_may_name_a_squad_member_unless_the_request_is_private(core: LocalP
     assert show(core, add_draft(core, text, options=TaskOptions(private=True)))["error"]
 
 
-@pytest.mark.extensions("code")
 def test_checks_are_shown_and_sandboxed_even_if_the_request_was_not(core: LocalPeer) -> None:
     """PLAN-3."""
     task = add_draft(core, f"check = 'make'\n{DRAFT}", options=TaskOptions(no_sandbox=True))
@@ -178,7 +176,6 @@ def test_planner_adds_no_task_and_planned_tasks_cannot_plan(core: LocalPeer) -> 
 @pytest.mark.parametrize(
     ("step", "count"), [("_insert_task", 0), ("_send_new_tasks", 2)], ids=["before", "after"]
 )
-@pytest.mark.extensions("code")
 def test_crash_around_the_commit_submits_once(
     core: LocalPeer, monkeypatch: pytest.MonkeyPatch, step: str, count: int
 ) -> None:
@@ -202,7 +199,6 @@ def test_crash_around_the_commit_submits_once(
 
 @pytest.mark.costly
 @pytest.mark.parametrize("rival", ["accept", "reject"])
-@pytest.mark.extensions("code")
 def test_command_that_overtakes_an_acceptance_wins(
     core: LocalPeer, monkeypatch: pytest.MonkeyPatch, rival: str
 ) -> None:

@@ -139,7 +139,6 @@ def test_on_with_the_name_of_an_engine_suggests_the_engine_option(core: PeerCli)
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("sessions")
 def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: PeerCli) -> None:
     core("config", "set", "work.hard", "claude:opus codex")
     core("connect", "codex", "--as", "core", "--every", "never")
@@ -151,7 +150,6 @@ def test_peer_connected_for_a_program_prefers_it_until_the_level_is_set(core: Pe
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("delegation")
 def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -> None:
     """CHOICE-2."""
     core("config", "set", "engines.private", "true")

@@ -234,7 +234,6 @@ def test_move_voids_the_earlier_succession_and_spares_the_dead_machine(squad: Sq
 
 
 @pytest.mark.costly
-@pytest.mark.extensions("code")
 def test_checkpoint_cannot_add_or_redefine_a_task(squad: Squad) -> None:
     """FAILOVER-2."""
     task = squad.start()

@@ -42,7 +42,6 @@ from tests.support.tasks.network import (
     ("earlier_assignee", "extra_variables"),
     [("", {"GITHUB_TOKEN", "OPENAI_API_KEY", "FORGE_KEY"}), ("scout@lab", set())],
 )
-@pytest.mark.extensions("chat", "forge")
 def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_secrets(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -169,7 +168,6 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
 
 @pytest.mark.integration
 @pytest.mark.parametrize("in_task", [False, True])
-@pytest.mark.extensions("delegation")
 def test_agent_can_dispatch_only_to_an_existing_squad(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_task: bool
 ) -> None:

@@ -77,7 +77,6 @@ def new_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Non
 
 
 @pytest.mark.usefixtures("new_program")
-@pytest.mark.extensions("sessions")
 def test_new_program_can_be_connected_and_its_hooks_are_understood(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

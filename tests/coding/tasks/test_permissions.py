@@ -71,7 +71,6 @@ def peer(user_home: UserHome, monkeypatch: pytest.MonkeyPatch) -> Peer:
 
 
 @pytest.mark.parametrize("name", ["core", "kay"])
-@pytest.mark.extensions("sessions")
 def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
     user_home: UserHome, name: str
 ) -> None:

@@ -55,7 +55,6 @@ def ask_question(peer: LocalPeer, task: Task) -> AttemptOutcome:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("runner", ["core", "scout"])
-@pytest.mark.extensions("code")
 def test_answer_resumes_a_task_in_the_same_directory(
     tmp_path: Path, repo: Path, runner: str
 ) -> None:

@@ -71,7 +71,6 @@ def assess(network: Network, *tasks: Task) -> tuple[str, bool]:
 
 @pytest.mark.costly
 @pytest.mark.parametrize("check", ["make test", ""])
-@pytest.mark.extensions("code")
 def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
     network: Network, check: str
 ) -> None:
@@ -91,7 +90,6 @@ def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
 
 @pytest.mark.costly
 @pytest.mark.parametrize(("failure", "stage"), [(None, "ready"), (FAILED, "baseline_failed")])
-@pytest.mark.extensions("code")
 def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
     network: Network, failure: CheckSummary | None, stage: str
 ) -> None:
@@ -106,7 +104,6 @@ def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
 
 
 @pytest.mark.costly
-@pytest.mark.extensions("code")
 def test_red_baseline_never_permits_sleep(network: Network) -> None:
     core = network.peers["core"]
     first = submit(network, check="make")
@@ -148,7 +145,6 @@ def test_refused_task_has_failed(network: Network) -> None:
     assert assess(network, task) == assess(network) == ("failed", False)
 
 
-@pytest.mark.extensions("code")
 def test_silent_coordinator_is_offline(network: Network) -> None:
     task = submit(network)
     network.clock.advance(DAY_MS)

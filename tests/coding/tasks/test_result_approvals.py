@@ -26,7 +26,6 @@ def no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("peer.coding.tasks.operations.task.format_change", lambda *_: "")
 
 
-@pytest.mark.extensions("code")
 def test_plan_is_approved_only_after_it_was_read(core: LocalPeer) -> None:
     """PLAN-3."""
     task = add_draft(core)

@@ -113,7 +113,6 @@ WITH_ENGINE: list[Interface] = [
     use_task_tool,
 ]
 NEEDS_A2A = pytest.mark.extensions("a2a")
-NEEDS_DELEGATION = pytest.mark.extensions("delegation")
 INVALID_REQUESTS = [
     (" ", {}, UsageError),
     (TEXT, {"on": "nobody"}, NotFoundError),
@@ -127,7 +126,7 @@ INVALID_REQUESTS = [
         *((interface, *request) for interface in WITH_ENGINE for request in INVALID_REQUESTS),
         *(pytest.param(use_a2a, *request, marks=NEEDS_A2A) for request in INVALID_REQUESTS),
         *(
-            pytest.param(use_session_tool, *request, marks=NEEDS_DELEGATION)
+            (use_session_tool, *request)
             for request in (*INVALID_REQUESTS, (TEXT, {"engine": "magic"}, UsageError))
         ),
         *((interface, TEXT, {"engine": "magic"}, UsageError) for interface in WITH_ENGINE),
@@ -142,7 +141,6 @@ def test_invalid_request_is_refused(
 
 
 @NEEDS_A2A
-@NEEDS_DELEGATION
 def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) -> None:
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds(1)
@@ -156,7 +154,7 @@ def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) 
     "interface",
     [
         *WITH_ENGINE,
-        pytest.param(use_session_tool, marks=NEEDS_DELEGATION),
+        use_session_tool,
         use_chat,
     ],
 )

@@ -69,7 +69,6 @@ def list_environments(shell: PeerCli) -> list[dict[str, Any]]:
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("sessions")
 def test_task_started_by_a_scheduler_gets_the_variables_of_the_users_shell(shell: PeerCli) -> None:
     variables = {
         "CLAUDE_CONFIG_DIR": str(shell.base / "work-account"),

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from peer.platform.programs import require_program
 
-ROOT = Path(__file__).resolve().parents[4]
-SUITES = ("tests/extensions/*/programs", "tests/extensions/*/contract")
+ROOT = Path(__file__).resolve().parents[3]
+SUITES = ("tests/engines/programs", "tests/coding/*/programs", "tests/coding/*/contract")
 
 
 def main() -> int:

@@ -24,7 +24,7 @@ from tests.support.forge.gitea import GiteaServer, run_gitea
 from tests.support.polling import wait_until
 from tests.support.servers import dovecot
 
-pytestmark = pytest.mark.extensions("forge")  # The helper that runs Gitea needs it.
+pytestmark = pytest.mark.extensions("coding")  # The helper that runs Gitea needs it.
 
 COMPLAINT = "The lid of kettle 1042 is cracked."
 TRACKER = """

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from starlette.testclient import TestClient
 
-pytest.importorskip("peer.coding.tasks")
+pytest.importorskip("peer.coding")
 
 from peer.coding.tasks.lifecycle.context_files import collect_context_files
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
@@ -36,7 +36,7 @@ from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.web_client import WebClient, list_get_routes
 
-pytestmark = pytest.mark.extensions("tasks")
+pytestmark = pytest.mark.extensions("coding")
 
 __all__ = ["cli"]  # A fixture.
 

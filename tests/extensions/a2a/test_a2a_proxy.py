@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-pytest.importorskip("peer.coding.tasks")
+pytest.importorskip("peer.coding")
 
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
@@ -31,7 +31,7 @@ NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}{os.pathsep}/usr/sbin")
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(NGINX is None or find_spec("a2a") is None, reason="needs nginx and a2a-sdk"),
-    pytest.mark.extensions("tasks"),
+    pytest.mark.extensions("coding"),
 ]
 # Besides the guide's locations, this forwards every path, and nginx rewrites Host to 127.0.0.1.
 NGINX_CONFIG = """

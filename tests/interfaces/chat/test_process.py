@@ -13,7 +13,7 @@ from typing import Any
 import psutil
 import pytest
 
-from peer.channels import MODULE
+from peer.service.tick.channels import CHAT_MODULE
 from tests.support.harness.removal import install_only
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import pause, wait_until
@@ -105,7 +105,7 @@ def cli(tmp_path: Path, telegram: Telegram) -> Iterator[PeerCli]:
 
 
 def find_readers(cli: PeerCli) -> list[psutil.Process]:
-    return find_processes(MODULE, PEER_HOME=cli.home)
+    return find_processes(CHAT_MODULE, PEER_HOME=cli.home)
 
 
 @contextmanager
@@ -122,7 +122,7 @@ def run_service(cli: PeerCli) -> Iterator[None]:
 
 @pytest.mark.parametrize(
     "installed",
-    [["chat"], pytest.param(["chat", "engines"], marks=pytest.mark.extensions("engines"))],
+    [["chat"], pytest.param(["chat", "engines"])],
     ids=" ".join,
 )
 def test_service_gets_an_answer_and_a_notification_to_the_user_without_tasks(

@@ -67,7 +67,6 @@ def read_secret(laptop: Machine) -> str | None:
         return load_secret(agent, "SHOP_TOKEN")
 
 
-@pytest.mark.extensions("engines")
 def test_connections_are_shown_stored_and_kept_by_options(laptop: Machine) -> None:
     mail = f'[connections.mail]\n{LOCAL}env = {{ AUTH = "plain" }}\nhosts = ["a.example:993"]\n'
     mail = mail.replace(" }", ', KEY = "${KEY}" }')  # Without its secret, no server is started.

@@ -160,7 +160,6 @@ def test_secret_is_asked_once_for_each_destination(
             assert load_secret(agent, "TOKEN") == expected
 
 
-@pytest.mark.extensions("engines")
 @pytest.mark.usefixtures("engines")
 def test_options_apply_only_to_members_with_a_model(laptop: Machine) -> None:
     write_team(laptop, one=CAT, two='role = "Writes"', zero='engine = "claude"')
@@ -169,7 +168,6 @@ def test_options_apply_only_to_members_with_a_model(laptop: Machine) -> None:
     assert (laptop.base / "team/one/agent.toml").read_text() == CAT
 
 
-@pytest.mark.extensions("engines")
 @pytest.mark.usefixtures("engines")
 def test_members_cannot_reach_each_others_files(laptop: Machine) -> None:
     """HOSTED-4."""
@@ -179,7 +177,6 @@ def test_members_cannot_reach_each_others_files(laptop: Machine) -> None:
     assert list_names(laptop) == []
 
 
-@pytest.mark.extensions("engines")
 @pytest.mark.usefixtures("engines")
 def test_confirmation_names_an_agent_that_already_accepts_a_new_name(laptop: Machine) -> None:
     laptop.add_agent("treasurer")
@@ -197,7 +194,6 @@ def test_login_in_a_url_cannot_pose_as_the_server(laptop: Machine) -> None:
 
 
 @pytest.mark.posix
-@pytest.mark.extensions("engines")
 @pytest.mark.usefixtures("engines")
 def test_link_cannot_hide_a_folder_that_a_server_would_read(laptop: Machine) -> None:
     (laptop.base / "PRIVATE").mkdir()

@@ -10,14 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.interfaces.formatting.terminal import (
-    MIN_COLUMNS,
-    display_width,
-    escape_json,
-    pad_to_width,
-    sanitize_text,
-    wrap_line,
-)
+from peer.home.sanitize import escape_json, sanitize_text
+from peer.interfaces.formatting.terminal import MIN_COLUMNS, display_width, pad_to_width, wrap_line
 
 HOSTILE_TEXTS = (
     "\x1b[2J\x1b]0;title\x07",

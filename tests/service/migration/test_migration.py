@@ -19,8 +19,6 @@ from typing import Any, NamedTuple
 
 import pytest
 
-pytest.importorskip("peer.channels")
-
 from peer.home import lock, marks
 from peer.home.clock import SystemClock
 from peer.home.storage.database import SCHEMA_VERSION, Database
@@ -44,7 +42,7 @@ from tests.support.scheduler_tools import FakeSchedulerTools
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.posix,
-    pytest.mark.extensions("tasks"),
+    pytest.mark.extensions("coding"),
     pytest.mark.timeout(900),
 ]
 QUOTATION = "Refunds take a week."  # Peers offer this insight as an answer, whatever their version.

@@ -42,9 +42,7 @@ BUG_MODULES = (
     "privacy",
 )
 # An extension keeps its bugs, and their `kept.json`, in its own tests.
-EXTENSION_BUG_FILES = sorted(
-    Path(__file__).parents[2].glob("extensions/*/simulation/planted_bugs.py")
-)
+EXTENSION_BUG_FILES = sorted(Path(__file__).parents[2].glob("*/*/simulation/planted_bugs.py"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """The workloads that the tests of extensions add to the simulator.
 
-Each is the `WORKLOAD` of a module `tests/extensions/NAME/simulation/workload.py`, so it is removed
+Each is the `WORKLOAD` of a module `tests/*/NAME/simulation/workload.py`, so it is removed
 together with its extension.
 """
 
@@ -57,5 +57,5 @@ class ExtensionWorkload:
 @cache
 def list_workloads() -> list[ExtensionWorkload]:
     """Import the workload of each extension that has one."""
-    files = sorted(Path(__file__).parents[2].glob("extensions/*/simulation/workload.py"))
+    files = sorted(Path(__file__).parents[2].glob("*/*/simulation/workload.py"))
     return [import_module(".".join(file.with_suffix("").parts[-5:])).WORKLOAD for file in files]

@@ -13,7 +13,7 @@ from peer.agents.definition.engine_options import (
     parse_engine,
 )
 from peer.agents.runner.context import RunningTurn
-from peer.agents.runner.engine.protection import Protection
+from peer.agents.runner.protection import Protection
 from peer.engines.sandbox.paths import has_prefix
 from peer.engines.sandbox.policy import (
     Sandbox,

@@ -19,15 +19,15 @@ from peer.agents.definition.engine_options import (
 )
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.engine import confinement
-from peer.agents.runner.engine.protection import (
+from peer.agents.runner.engine.turn_run import BUDGET_SPENT, TurnPrompt, TurnRun
+from peer.agents.runner.protection import (
     Protection,
     protect_directory,
     restore_directory,
 )
-from peer.agents.runner.engine.turn_run import BUDGET_SPENT, TurnPrompt, TurnRun
 from peer.agents.turns.store import TurnResult
 from peer.agents.workspace.reader import Workspace
-from peer.engines.environment import load_account, override_environment
+from peer.engines.environment import load_account
 from peer.engines.interface.engine import Engine, EngineEvent
 from peer.engines.interface.error_kinds import classify_message
 from peer.engines.providers import list_providers
@@ -46,6 +46,7 @@ from peer.engines.settings import WORK
 from peer.home.agent_facts import get_agent_directory
 from peer.home.secrets import SecretDetector
 from peer.home.text import one_line
+from peer.home.variables import override_environment
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 
 from peer.agents.briefing.prompt import format_journal
 from peer.agents.journal.store import STEERING, JournalStore
+from peer.agents.runner import conversations
 from peer.agents.runner.context import RunningTurn
-from peer.agents.runner.engine import conversations
 from peer.agents.runner.engine.engine_steps import EngineSteps
 from peer.agents.runner.engine.tool_journal import ToolJournal
 from peer.agents.turns.limits import compute_remaining_budget
@@ -27,17 +27,19 @@ from peer.engines.selection.ranking import is_model_name
 from peer.engines.settings import WORK
 from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.home.caller import TURN_VARIABLE
+from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line
 from peer.home.version import python_command
-from peer.interfaces.mcp.main import serve_turn
 from peer.platform.deletion import delete_tree
 from peer.platform.process_trees import tie_process_tree
 from soma_protocol.records import record, replace
 
 # This uses up a retry, or one costly message would take the whole budget of every day.
+# The tools of a turn are operations, which lie in a higher layer.
+_TOOL_SERVER = "peer.interfaces.mcp.main:serve_turn"
 BUDGET_SPENT = TurnResult(error="it has spent its --budget for 24 hours")
 MAX_NUDGE_DELAY_MS = 5 * 60_000  # With a short timeout, the nudge comes after a third of it.
 MAX_IDLE_MS = 20 * 60_000
@@ -137,6 +139,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             self._cleanup.callback(delete_tree, os.path.join(self._directory, AGENT_LOGIN))
             if not isinstance(self.engine, DeferringEngine):
                 self._prepare_sandbox()
+            serve_turn = import_member(_TOOL_SERVER)
             self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
             self._begin_steering()
             text = self._format_prompt()

@@ -10,8 +10,8 @@ if TYPE_CHECKING:
     from peer.coding.code.merging.unmerged import Log
     from peer.coding.tasks.policy.user_review import ReviewedCommits
     from peer.coding.tasks.storage.rows import Task
+    from peer.home.action_item import ActionItem
     from peer.home.local_peer import LocalPeer
-    from peer.interfaces.views.models import ActionItem
 
 
 class Publisher(Protocol):

@@ -24,10 +24,11 @@ from peer.coding.tasks.views.results import (
     list_open_results,
     needs_acceptance,
 )
+from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from soma_protocol.messages import Severity
 from soma_protocol.records import replace
 

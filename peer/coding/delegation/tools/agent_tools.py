@@ -20,8 +20,6 @@ from peer.coding.tasks.policy.provenance import list_readers
 from peer.coding.tasks.repository.repositories import identify_task_repository
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.extensions.search.embedding.postgres import open_shared_index
-from peer.extensions.search.embedding.search import ModelSearch
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.untrusted import UNTRUSTED_NOTICE
@@ -29,6 +27,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_search_hit
 from peer.interfaces.mcp.runner import check_range
 from peer.interfaces.mcp.toolbox import Toolbox
+from peer.knowledge.hooks import open_semantic_search
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.scope import describe_scope
 from peer.knowledge.insights.trust import filter_for_agent
@@ -65,13 +64,12 @@ class TaskSearch:
         """Search this peer's knowledge; the best match comes first."""
         task = peer.home[TaskStore].get(self._task_id)
         memory = peer.local.settings[MEMORY]
-        shared = open_shared_index(memory.postgres, peer.local.identity)
         search = KnowledgeSearch(
             peer.home,
             peer.address,
             peer.local.clock.wall_ms(),
             partial(_filter_for_task, peer.local, task),
-            semantic=ModelSearch(peer.home, shared) if memory.inject == "yes" else None,
+            semantic=open_semantic_search(peer.local) if memory.inject == "yes" else None,
             history=open_task_history(peer.local, task),
         )
         request = Query(text=query, limit=check_range("limit", limit, 1, MAX_HITS))

@@ -1,1 +1,1 @@
-"""Stores for imports, triggers, shown insights and vectors."""
+"""Stores for imports, triggers, shown insights and the cues of lessons."""

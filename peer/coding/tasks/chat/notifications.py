@@ -27,9 +27,9 @@ from peer.coding.tasks.views.progress import list_explaining_kinds
 from peer.coding.tasks.views.task_items import list_task_items
 from peer.coding.tasks.wire.task_messages import TaskRecord
 from peer.coding.tasks.wire.tasks import PLAN
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line, truncate
-from peer.interfaces.views.models import ActionItem
 from peer.trust.members import is_steward, is_unowned
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError

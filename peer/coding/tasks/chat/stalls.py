@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.channels.notification import find_notifiers
+from peer.channels.notifier_exchange import find_notifiers
 from peer.coding.tasks.lifecycle.leases import MIN_LEASE_MS
 from peer.coding.tasks.lifecycle.states import OPEN_STATES
 from peer.coding.tasks.policy.notifiers import may_notify
@@ -18,8 +18,9 @@ from peer.coding.tasks.replication import standby
 from peer.coding.tasks.storage.standby import StandbyStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.progress import list_pending_tasks, list_progress_items
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.trust.members import is_own_machine
 
 
@@ -49,8 +50,7 @@ def may_stall(peer: LocalPeer) -> bool:
 
 
 def _list_without_standby(peer: LocalPeer) -> frozenset[str]:
-    notifiers = find_notifiers(peer)
-    return notifiers.without_standby if notifiers else frozenset()
+    return find_notifiers(peer).without_standby
 
 
 def lacks_standby(peer: LocalPeer) -> bool:

@@ -8,7 +8,7 @@ from typing import NamedTuple, NoReturn, cast
 
 import click
 
-from peer.channels.notification import find_notifiers
+from peer.channels.notifier_exchange import find_notifiers
 from peer.coding.tasks.formatting.tasks import describe_task_state
 from peer.coding.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.coding.tasks.storage.store import TaskStore
@@ -153,8 +153,6 @@ def _describe_start(
     tasks = [*map(peer.home[TaskStore].get, ids)]
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
     notifiers = find_notifiers(peer)
-    if notifiers is None:
-        return fields, []
     is_confirmed = not (status.is_pending or status.is_stopped)
     summary = summarize_notifiers(peer, notifiers, tasks, is_confirmed=is_confirmed)
     return fields | {"notifiers": summary}, summary.summary.splitlines()

@@ -11,7 +11,7 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from peer.bus.mail.updates import send_update
-from peer.channels.notification import NotifierHooks
+from peer.channels.notifier_exchange import publish_state
 from peer.coding.tasks.lifecycle import faults, updates
 from peer.coding.tasks.lifecycle.states import is_unaccepted
 from peer.coding.tasks.policy.notifiers import choose_notifiers
@@ -25,7 +25,6 @@ from peer.coding.tasks.transfer import artifacts, records
 from peer.coding.tasks.wire.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from peer.coding.tasks.wire.task_records import MergeQueueState
 from peer.coding.tasks.wire.tasks import State
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
@@ -109,8 +108,7 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         ):
             continue
         try:
-            for hooks in list_hooks(NotifierHooks):
-                recipients += hooks.queue_targets(peer)
+            recipients += publish_state(peer)
             if _send_batch(peer, coordinator, tasks):
                 recipients.append(coordinator)
         except (OSError, SomaError) as error:

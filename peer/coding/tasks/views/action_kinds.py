@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.coding.tasks import TASK_KINDS
-from peer.interfaces.views.models import ActionItem
+from peer.home.action_item import ActionItem
 
 
 def get_task_id(item: ActionItem) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.channels.notification import Notifiers
+from peer.channels.notifier_exchange import Notifiers
 from peer.coding.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel

@@ -17,9 +17,10 @@ from peer.coding.tasks.progress.model import Progress
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.coding.tasks.storage.store import TaskStore
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_timestamp, one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.records import replace
 

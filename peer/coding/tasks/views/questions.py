@@ -9,10 +9,11 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.action_kinds import get_task_id
 from peer.coding.tasks.workspace.hints import prepend_hints
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.interfaces.views.action_items import redact_untrusted
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.interfaces.views.questions import MAX_QUOTE_CHARS, describe_question
 from soma_protocol.records import replace
 

@@ -40,6 +40,7 @@ from peer.coding.tasks.views.results import (
 )
 from peer.coding.tasks.views.task_details import get_check_result
 from peer.coding.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
+from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.sections import Entry, Section, format_entries
@@ -55,7 +56,7 @@ from peer.home.text import (
 )
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
-from peer.interfaces.views.models import ActionItem, ActivityEntry
+from peer.interfaces.views.models import ActivityEntry
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.records import record

@@ -11,9 +11,10 @@ from peer.coding.tasks.lifecycle.methods import (
     list_skill_sources,
     load_skill,
 )
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 
 _MAX_PROBLEM_CHARS = 1_000
 

@@ -19,9 +19,10 @@ from peer.coding.tasks.views.tasks import (
 )
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.workspace.hints import prepend_hints
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from soma_protocol import DAY_MS
 
 

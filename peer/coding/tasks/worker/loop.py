@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.bus.mail.updates import flush_outbox
-from peer.channels.notification import NotifierHooks
+from peer.channels.scan import is_scan_due
 from peer.coding.tasks.budgets import limits
 from peer.coding.tasks.dispatch import assign, assignee
 from peer.coding.tasks.dispatch.launcher import (
@@ -225,8 +225,10 @@ def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
 
 def _notify_user(peer: LocalPeer) -> None:
     """Report the end of work at once, because without the service the next tick may be far off."""
-    for hooks in list_hooks(NotifierHooks):
-        hooks.send_due(peer)
+    if is_scan_due(peer):
+        from peer.interfaces.chat.sync import send_due
+
+        send_due(peer)
 
 
 def recover_orphaned_tasks(peer: LocalPeer) -> None:

@@ -18,7 +18,6 @@ import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
 from peer.engines.connect.environment import REMOTE_VARIABLES
-from peer.engines.environment import omit_proxy_variables
 from peer.engines.interface.engine import Engine, EngineEvent, EngineRequest
 from peer.engines.interface.error_kinds import classify_message
 from peer.engines.interface.mentions import escape_skill_mentions
@@ -39,6 +38,7 @@ from peer.engines.sandbox.ports import build_listener_script
 from peer.home.caller import RUN_VARIABLES
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.home.text import one_line
+from peer.home.variables import omit_proxy_variables
 from peer.platform.programs import require_program
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

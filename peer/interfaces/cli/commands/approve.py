@@ -16,10 +16,11 @@ from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.parameters import parse_line
-from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
+from peer.interfaces.views.approvals import describe_approvals
 from peer.membership.stewards.decisions import sign_decision
 from peer.service.tick.agents import tick_unattended_agents
 from peer.trust.approvals.decisions import decide, find_approval
+from peer.trust.approvals.kinds import format_id, suggest_decision
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError

@@ -8,6 +8,9 @@ from typing import Any
 
 import click
 
+from peer.engines.readiness import check_agents
+from peer.engines.sandbox.doctor import check_sandbox
+from peer.home.agent_facts import find_host_folder
 from peer.home.caller import Caller, require_user
 from peer.home.clock import SystemClock
 from peer.home.extension_points import list_hooks
@@ -67,6 +70,8 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
             raise
         identities = []  # A machine without any peer can still be checked.
     findings = run_diagnostics(invocation.home, identities, SystemClock(), errors)
+    findings += check_sandbox([entry for entry in identities if not find_host_folder(entry[0])])
+    findings += check_agents(identities)
     for hooks in list_hooks(ServiceHooks):
         findings += hooks.diagnose(invocation.home, identities)
     return findings

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
+from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_minute
@@ -13,7 +14,7 @@ from peer.interfaces.formatting.status import format_status
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import ViewHooks, refresh_views
-from peer.interfaces.views.models import ActionItem, Status
+from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.service.scheduling.install import is_synced_in_background
 from peer.service.tick.receiving import fetch_presence

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from peer.agents.runner.engine.protection import restore_directory
+from peer.agents.runner.protection import restore_directory
 
 
 def test_record_without_a_baseline_removes_only_the_placeholders(tmp_path: Path) -> None:

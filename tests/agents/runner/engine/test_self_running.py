@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.runner.engine.protection import protect_directory
+from peer.agents.runner.protection import protect_directory
 from soma_protocol.errors import UsageError
 from tests.support.file_trees import read_files, write_files
 

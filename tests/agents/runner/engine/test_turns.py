@@ -15,9 +15,10 @@ import pytest
 from peer.agents.definition.engine_options import check_engines
 from peer.agents.runner import launcher, lifecycle
 from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.conversations import delete_finished_conversations
 from peer.agents.runner.engine import run as engine
 from peer.agents.runner.engine import turn_run
-from peer.agents.runner.engine.protection import protect_directory
+from peer.agents.runner.protection import protect_directory
 from peer.agents.turns.store import TurnRecord
 from peer.agents.watch import AgentWatch
 from peer.agents.workspace.reader import Workspace
@@ -27,7 +28,6 @@ from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
 from peer.engines.interface.transcript import TranscriptEntry
 from peer.engines.sandbox.launch import Launch
 from peer.engines.sandbox.probe import SandboxProblem
-from peer.engines.turn_hooks import EngineTurnHooks
 from peer.home.config.settings import build_settings
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
@@ -107,7 +107,7 @@ class Rig:
         result = engine.run_engines(RunningTurn(agent, self.team[OWNER], turn.id))
         self.retry_at_ms = result.retry_at_ms
         lifecycle.end_turn(agent, turn.id, result)
-        EngineTurnHooks().follow_turn(agent, self.team[OWNER])
+        delete_finished_conversations(agent)
         return self.team.list_turns("clerk")[-1]
 
 

@@ -67,7 +67,6 @@ def test_setup_gets_the_users_indexes_without_credentials(
     assert project.check().output == "wheel\nhttps://uv.example.org/simple"
 
 
-@pytest.mark.extensions("forge")
 def test_check_gets_a_forge_token_from_neither_a_file_nor_an_allowed_variable(
     project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
 ) -> None:

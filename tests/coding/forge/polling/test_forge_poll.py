@@ -254,7 +254,6 @@ def test_idle_poll_reads_only_the_list_and_the_unlabelled_issues(watcher: Watche
         (KeyError("bug"), "failed", "warn"),
     ],
 )
-@pytest.mark.extensions("chat")
 def test_failed_poll_is_shown_backs_off_and_loses_nothing(
     watcher: Watcher, error: Exception, state: str, severity: str
 ) -> None:

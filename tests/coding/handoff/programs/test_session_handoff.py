@@ -12,7 +12,6 @@ from tests.support.repositories import run_git
 
 
 @pytest.mark.parametrize("program", ["claude", "codex"])
-@pytest.mark.extensions("handoff")
 def test_shell_escape_hands_off_the_session_and_its_next_turn_is_warned(
     team: tuple[AgentAccount, AgentAccount], program: str
 ) -> None:

@@ -95,7 +95,6 @@ def test_session_waits_reaches_its_limit_recovers_and_dies(team: Team, program: 
 
 
 @pytest.mark.parametrize("program", ["claude", "codex"])
-@pytest.mark.extensions("chat", "handoff")
 def test_open_dialog_notifies_and_quitting_is_no_alarm(team: Team, program: str) -> None:
     _, desktop = team
     with serve_json(lambda body: (200, {})) as (url, requests):

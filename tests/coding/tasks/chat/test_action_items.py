@@ -6,29 +6,25 @@ from typing import get_args
 
 import pytest
 
-pytest.importorskip("peer.coding.sessions")
-pytest.importorskip("peer.coding.tasks")
-
 from peer.coding.sessions.tools import server
 from peer.coding.tasks import TASK_KINDS
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.view_hooks import TaskViewHooks
 from peer.coding.tasks.views.report import build_report
 from peer.coding.tasks.worker.loop import run_slot
+from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.chat.news import list_notifications
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.briefing import build_briefing
-from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.interfaces.views.models import make_action_item
 from soma_protocol.messages import Severity
 from tests.support import homes
 from tests.support.network import make_network
 from tests.support.tasks import submit
 from tests.support.tasks.network import make_governed_network, start_task
 from tests.support.views import assert_views_agree, read_as_agent
-
-pytestmark = pytest.mark.extensions("sessions", "tasks")
 
 PROBLEM_KINDS = """
     auto_send_limit blocked_download conflicting_documents conflicting_root dead_peer

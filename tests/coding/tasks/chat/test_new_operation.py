@@ -6,12 +6,8 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("peer.coding.tasks")
-
 from tests.support.sample_operation import install_sample_operation
 from tests.support.tasks.night import ALL, Night, night
-
-pytestmark = pytest.mark.extensions("tasks")
 
 __all__ = ["night"]
 

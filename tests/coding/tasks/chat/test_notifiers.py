@@ -7,11 +7,8 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("peer.coding.sessions")
-pytest.importorskip("peer.coding.tasks")
-
 from peer.channels import notifier_exchange as notifiers
-from peer.channels.notification import find_notifiers
+from peer.channels.notifier_exchange import find_notifiers
 from peer.coding.sessions.runtime import registry
 from peer.coding.tasks.policy import notifiers as policy
 from peer.coding.tasks.storage.options import TaskOptions
@@ -40,7 +37,7 @@ PLAN = "".join(
 )
 
 
-pytestmark = [pytest.mark.integration, pytest.mark.extensions("sessions", "tasks")]
+pytestmark = pytest.mark.integration
 
 
 def list_notifiers(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[str, ...]:
@@ -210,7 +207,6 @@ def test_bot_of_a_key_thief_is_dropped_with_the_key(
     assert thief not in notifiers.load_states(night["scout"])
 
 
-@pytest.mark.extensions("handoff")
 def test_stuck_session_is_sent_once_after_a_delay_to_another_machines_target(
     night: Night, open_session: SessionOpener
 ) -> None:

@@ -8,8 +8,6 @@ from typing import Any
 
 import pytest
 
-pytest.importorskip("peer.coding.tasks")
-
 from peer.channels.bots import telegram
 from peer.coding.tasks.worker.loop import run_slot, run_worker
 from peer.coding.tasks.worker.methods import make_task_runner
@@ -23,8 +21,6 @@ from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks import submit
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
-
-pytestmark = pytest.mark.extensions("tasks")
 
 
 class Chat:

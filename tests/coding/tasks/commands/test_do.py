@@ -57,7 +57,6 @@ def submit_and_get_repo(peer: PeerCli, *options: str, env: dict[str, str] | None
     return str(peer("task", "show", task_id, "--json").json["options"].get("repo") or "")
 
 
-@pytest.mark.extensions("code")
 def test_local_agent_works_in_the_current_repository(peer: PeerCli) -> None:
     assert "price.txt" in peer("do", "--wait", "list the files").stdout
     assert "price.txt" not in peer("do", "--wait", "--no-repo", "list the files").stdout
@@ -68,7 +67,6 @@ def test_local_agent_works_in_the_current_repository(peer: PeerCli) -> None:
     assert peer("do", "--wait", "echo hello").stdout == "hello\n"
 
 
-@pytest.mark.extensions("code")
 def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli) -> None:
     halt_workers(peer)
     assert not submit_and_get_repo(peer, env={"PEER_AGENT": "core"})
@@ -80,7 +78,6 @@ def test_repository_is_not_implied_for_agents_homes_or_other_peers(peer: PeerCli
     assert submit_and_get_repo(peer, "--on", "scout") == str(peer.base.resolve())
 
 
-@pytest.mark.extensions("code")
 def test_remote_work_is_reported_as_unconfirmed_without_a_terminal(peer: PeerCli) -> None:
     commit_file(peer.base, ".peer.toml")
     (peer.base / "plan.toml").write_text(f'on = "scout"\n{PLAN}')
@@ -90,7 +87,6 @@ def test_remote_work_is_reported_as_unconfirmed_without_a_terminal(peer: PeerCli
 
 
 @pytest.mark.parametrize("path", ["plan.toml", "plans/night.toml"])
-@pytest.mark.extensions("code")
 def test_plan_file_does_not_count_as_an_uncommitted_change(peer: PeerCli, path: str) -> None:
     halt_workers(peer)
     plan = peer.base / path
@@ -122,7 +118,6 @@ def test_submission_says_whether_this_machine_has_to_stay_awake(peer: PeerCli) -
     assert submit("--on", "scout", "--every", "0 7 * * *") == ("core", True)
 
 
-@pytest.mark.extensions("code")
 def test_plan_runs_once_for_each_commit(peer: PeerCli) -> None:
     (peer.base / "plan.toml").write_text(PLAN)
     command = ("do", "--plan", "plan.toml", "--wait", "--json")

@@ -39,7 +39,6 @@ def make_painter_network(tmp_path: Path, repo: Path) -> PeerCli:
     return peer
 
 
-@pytest.mark.extensions("code")
 def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     tmp_path: Path, repo: Path
 ) -> None:

@@ -66,7 +66,6 @@ def show_task(cli: PeerCli, task_id: str) -> Any:
     return cli("task", "show", task_id, "--json").json
 
 
-@pytest.mark.extensions("code")
 def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     team: tuple[PeerCli, PeerCli, PeerCli], tmp_path: Path
 ) -> None:

@@ -248,7 +248,6 @@ def test_task_command_in_wrong_state_is_usage_error(
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("code")
 def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", finish_with_output("cat price"))
     shop = peer.base / "shop"

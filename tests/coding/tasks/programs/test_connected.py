@@ -12,7 +12,6 @@ from tests.engines.programs.programs.account import AgentAccount
 from tests.engines.programs.support import shell_call
 
 pytestmark = [
-    pytest.mark.extensions("sessions"),
     pytest.mark.parametrize("agent", ["claude", "codex"]),
 ]
 TOOL_PREFIXES = {"claude": "mcp__peer__", "codex": "mcp__peer__"}

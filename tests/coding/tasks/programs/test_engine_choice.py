@@ -5,8 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from peer.coding.tasks import waiting
 from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.storage.options import TaskOptions
@@ -45,7 +43,6 @@ def test_task_names_the_model_that_codex_took_from_its_settings(account: AgentAc
     assert (task.state, task.engine, task.model) == ("done", "codex", "scripted")
 
 
-@pytest.mark.extensions("sessions")
 def test_own_task_for_a_connected_gemini_cli_needs_no_setting(
     account: AgentAccount,
 ) -> None:

@@ -29,8 +29,6 @@ Machines = tuple[AgentAccount, AgentAccount]
 ADD_TASK = "mcp__peer__add_task"
 MANUAL_MODE = "--permission-mode=default"  # The scripted model cannot approve commands.
 
-pytestmark = pytest.mark.extensions("delegation")
-
 
 def get_instructions() -> str:
     from peer.coding.sessions.runtime import instructions  # noqa: PLC0415

@@ -213,7 +213,6 @@ def test_agent_submits_result_file_and_publishes_learned_insight(
     ).read_text() == "copper\n"
 
 
-@pytest.mark.extensions("sessions")
 def test_codex_can_write_only_in_its_task_directory(account: AgentAccount) -> None:
     """This holds after `peer connect`, and for links that the MCP tools could follow."""
     account("connect", "codex", "--as", "core")
@@ -242,7 +241,6 @@ def test_codex_can_write_only_in_its_task_directory(account: AgentAccount) -> No
 
 
 @for_each_agent
-@pytest.mark.extensions("delegation")
 def test_agent_of_remote_task_is_confined_to_its_directory(
     account: AgentAccount, agent: str
 ) -> None:

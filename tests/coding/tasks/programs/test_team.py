@@ -20,8 +20,6 @@ from tests.engines.programs.team import (
 
 Team = tuple[AgentAccount, AgentAccount]
 
-pytestmark = pytest.mark.extensions("delegation")
-
 
 @for_each_agent
 def test_fresh_session_answers_twenty_questions_and_keeps_a_half_typed_prompt(

@@ -93,7 +93,6 @@ def test_work_tools_selects_the_tools_that_change_things(setting: str, expected:
     assert set(names) & {"shell", "edit_file", "write_file"} == expected
 
 
-@pytest.mark.extensions("delegation")
 def test_tool_results_carry_the_insights_about_their_file_and_error(unconfined: PeerCli) -> None:
     """TRIGGER-1."""
     failure = build_call("shell", command="echo Error: database is locked; exit 1")

@@ -16,7 +16,6 @@ from tests.support.polling import wait_until
 from tests.support.portable_account import open_account
 
 pytestmark = [
-    pytest.mark.extensions("sessions"),
     pytest.mark.integration,
     pytest.mark.windows,
     pytest.mark.timeout(300),

@@ -538,7 +538,6 @@ def test_command_that_a_question_cannot_show_in_full_is_rejected(harness: AcpHar
 
 
 @pytest.mark.integration
-@pytest.mark.extensions("chat")
 def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
     harness: AcpHarness,
 ) -> None:

@@ -18,13 +18,12 @@ from peer.agents.definition.description import (
     list_risks,
 )
 from peer.agents.definition.directory import DEFINITION_FILE
-from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.definition.engine_keys import list_engine_warnings, list_folder_omissions
 from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_removal
 from peer.agents.teams import plan_team, read_team
 from peer.agents.turns.causes import get_text
 from peer.agents.workspace.omissions import list_omissions
 from peer.engines.environment import record_user_environment
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secret_formats import locate_formats
@@ -57,6 +56,7 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
         "peer agent add echo ~/agents/echo --python agent.py:turn",
         "peer agent add research",
         "peer agent add --team ~/shop",
+        "peer agent add research --engine claude:sonnet --engine codex --budget 2",
     ],
 )
 @click.argument("name", required=False)
@@ -99,6 +99,20 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
 )
 @click.option("--answer-unconfined", is_flag=True, help="Confirm those turns without a sandbox")
 @click.option("--import-mcp", is_flag=True, help="Add the servers of DIR/.mcp.json to agent.toml")
+@click.option(
+    "--engine",
+    multiple=True,
+    metavar="E[:MODEL]",
+    help="Engine; further ones are fallbacks  [default: the best installed]",
+)
+@click.option("--host", "hosts", multiple=True, metavar="HOST", help="Let the engine reach a host")
+@click.option("--port", "ports", multiple=True, metavar="N", help="Let it reach a local port")
+@click.option("--read", multiple=True, metavar="FOLDER", help="Let it read a folder; repeatable")
+@click.option(
+    "--sandbox/--no-sandbox",
+    default=None,
+    help="Without it, the engine has all of your rights  [default: sandbox]",
+)
 @YES_OPTION
 @passphrase_option
 def add_command(
@@ -123,6 +137,11 @@ def add_command(
 
     --team takes the place of NAME and DIR. It asks once for all agents, and then for their missing
     secrets. The engine, the sandbox and the budget can be set, for those that use a model.
+
+    Without --run or --python, an engine takes the turns, in the sandbox.
+
+    --host, --port and --read can be given several times. Each replaces its earlier list, and the
+    value `none` empties that.
     """
     options = {key: value for key, value in given.items() if value not in (None, ())}
     if team is not None:
@@ -209,9 +228,8 @@ def _finish_agent(
     servers = finish_servers(host, plan, imported, yes=yes)
     warnings = [*added.warnings, *imported.list_warnings()]
     omissions = list(map(str, list_omissions(plan.config)))
-    for hooks in list_hooks(DefinitionHooks):
-        warnings += hooks.list_warnings(plan.config, plan.request)
-        omissions += hooks.list_omissions(name, plan.config)
+    warnings += list_engine_warnings(plan.config, plan.request)
+    omissions += list_folder_omissions(plan.config)
     missing_keys = plan.config.list_missing_keys(load_connection_secrets(plan.folder))
     warnings += (describe_missing_secret(name, key) for key in missing_keys)
     for warning in (*omissions, *warnings):

@@ -13,7 +13,7 @@ from peer.agents import hosting
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
-from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.definition.engine_keys import list_engine_warnings
 from peer.agents.final_text import find_owner
 from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
@@ -23,7 +23,6 @@ from peer.agents.replication.receive import receive_copies
 from peer.agents.snapshots.scan import format_path
 from peer.agents.turns.limits import find_obstacle
 from peer.engines.environment import record_user_environment
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.text import Row, format_count, format_duration, format_timestamp
@@ -163,9 +162,8 @@ def _list_risks(plan: MovePlan) -> Iterator[str]:
 
 
 def _list_warnings(plan: MovePlan) -> Iterator[str]:
-    for hooks in list_hooks(DefinitionHooks):
-        with suppress(UsageError):  # The plan has named a missing engine.
-            yield from hooks.list_warnings(plan.config, plan.request)
+    with suppress(UsageError):  # The plan has named a missing engine.
+        yield from list_engine_warnings(plan.config, plan.request)
 
 
 def _dump_plan(plan: MovePlan) -> Row:

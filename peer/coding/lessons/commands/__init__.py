@@ -1,1 +1,0 @@
-"""The commands that import, export and index insights."""
