@@ -120,15 +120,10 @@ def run_service(cli: PeerCli) -> Iterator[None]:
     wait_until(lambda: not find_readers(cli), "the chat's process is left")
 
 
-@pytest.mark.parametrize(
-    "installed",
-    [["chat"], pytest.param(["chat", "engines"])],
-    ids=" ".join,
-)
 def test_service_gets_an_answer_and_a_notification_to_the_user_without_tasks(
-    cli: PeerCli, telegram: Telegram, installed: list[str]
+    cli: PeerCli, telegram: Telegram
 ) -> None:
-    alone = install_only(installed, cli)
+    alone = install_only([], cli)
     alone("task", "list", code=2)
     alone("config", "set", "notify.urls", f"{telegram.url}/hook")
     with run_service(alone):

@@ -71,6 +71,8 @@ def install_only(names: Collection[str], cli: PeerCli) -> PeerCli:
     """
 
     def list_ignored(directory: str, entries: list[str]) -> set[str]:
+        if Path(directory) == ROOT / "peer":
+            return {"coding"} - {*names}
         is_parent = Path(directory) == ROOT / "peer/extensions"
         return set(entries) - {"__init__.py", *names} if is_parent else set()
 

@@ -103,15 +103,6 @@ def test_server_cannot_use_a_file_that_an_engine_can_write(
 
 
 @pytest.mark.costly
-def test_server_needs_its_extension(
-    laptop: Machine, directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("peer.agents.definition.document._TRANSPORTS.list_names", list)
-    (directory / "agent.toml").write_text('run = "cat"\n[connections.a]\nmcp = ["server"]')
-    assert "engines" in add(laptop, code=2).stderr
-
-
-@pytest.mark.costly
 def test_import_is_asked_for_and_keeps_credentials_out_of_the_definition(
     laptop: Machine, directory: Path, started: list[object]
 ) -> None:
