@@ -7,9 +7,9 @@ TESTERS ?= 3
 SEEDS   ?= 100
 # The test files or directories to run, for example TESTS=tests/coding/tasks.
 TESTS   ?= tests
-# The extensions that `make test-without` removes: all, leaves or a name.
+# The parts that `make test-without` removes: all, coding or the name of an extension.
 REMOVE  ?= all
-# The tests that it and `make test-changed` run. `make check` leaves out the unit tests, which `make test` has run.
+# The tests that it and `make test-changed` run.
 MARKS   ?= not slow
 # The revision that `make test-changed` compares with; by default the upstream branch, or else HEAD.
 BASE    ?=
@@ -49,10 +49,10 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help venv demo test test-changed test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
+.PHONY: help venv demo test test-changed test-integration test-core test-optional test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check constraints clean
+        networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -72,10 +72,13 @@ test-changed: model  ## Run the tests that your changes can affect, except slow 
 test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/coding/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
 
-test-extensions: model  ## Run the integration tests that `make test-without` leaves out
-	$(PYTEST) -n $(TESTERS) -m 'integration and extensions and not slow' $(TESTS)
+test-core: model  ## Run the core's integration tests, and the costly unit tests of the optional parts
+	$(PYTEST) -n $(TESTERS) -m 'integration and not slow and (costly or not optional)' $(TESTS)
 
-test-without: model  ## Test the bare core; REMOVE=leaves removes each extension that no other needs
+test-optional: model  ## Run the other integration tests of the coding tools and the extensions
+	$(PYTEST) -n $(TESTERS) -m 'integration and not slow and optional and not costly' $(TESTS)
+
+test-without: $(DEV)  ## Test a copy without the coding tools and the extensions; REMOVE=coding keeps the latter
 	$(BIN)/python -m tests.support.harness.removal $(REMOVE) --dist worksteal -n $(TESTERS) -m '$(MARKS)' $(TESTS)
 
 test-slow: model networks  ## Run the slow tests, 100 simulations, and property tests with more examples
@@ -178,7 +181,7 @@ crash: $(DEV)  ## Inject 10,000 crashes and I/O errors (hours; some need root)
 model: $(DEV)  ## Download the embedding model, for the tests of semantic search
 	$(BIN)/python -m peer knowledge index --download-only || echo 'no model: semantic search is not tested'
 
-sandbox: $(RUNTIME)  ## Install the sandbox runtime for tests/extensions/*/sandbox (needs npm)
+sandbox: $(RUNTIME)  ## Install the sandbox runtime for the tests of the real sandbox (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
 
 postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (needs micromamba)
@@ -242,8 +245,9 @@ windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micro
 
 static: format-check lint types layers sample-is-current docs  ## Run the checks that are not tests
 
-check: static test test-extensions  ## Run every check that a change must pass
-	$(MAKE) test-without MARKS='integration and not slow'
+check: static test test-core  ## Run every check that a change must pass
+
+check-full: check test-optional test-without  ## Also run the rest; before a release, and after a change to coding or engines
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins

@@ -35,21 +35,7 @@ pytest_plugins = [
 PACKAGES = ("peer", "protocol", "registry")
 EXTENSIONS = {manifest.name for manifest in list_manifests()} | {"coding"}
 _EMBEDDING_MODULE = "peer.extensions.search.embedding"
-# `make test-extensions` runs these, because they need extensions or expect more if there are any.
-WHOLE_PRODUCT_SUITES = (
-    "architecture/",
-    "coding/",
-    "docs/",
-    "extensions/",
-    "interfaces/api/test_peer.py",
-    "interfaces/cli/test_json_contract.py",
-    "interfaces/cli/test_run.py",
-    "interfaces/cli/test_structure.py",
-    "interfaces/demo/",
-    "interfaces/mcp/",
-    "home/storage/",
-    "home/test_extension_points.py",
-)
+OPTIONAL_SUITES = ("tests/coding/", "tests/extensions/")
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.
 UNCACHED_SUITES = {
@@ -97,15 +83,14 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that the Hypothesis profile scales or that need extensions, and order all."""
+    """Mark the tests that the Hypothesis profile scales and those of optional parts, and sort."""
     for item in items:
         if isinstance(item, pytest.Function) and (
             is_hypothesis_test(item.obj) or not SAMPLERS.isdisjoint(vars(item.module))
         ):
             item.add_marker("sampled")
-        path = item.nodeid.removeprefix("tests/")
-        if path.startswith(WHOLE_PRODUCT_SUITES) or item.get_closest_marker("model"):
-            item.add_marker("extensions")
+        if item.nodeid.startswith(OPTIONAL_SUITES):
+            item.add_marker("optional")
     # The longest tests go first, so that parallel workers finish together.
     items.sort(key=_get_timeout_s, reverse=True)
 
@@ -171,8 +156,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # This machine's free disk space must not affect the results.
         patch.setenv("PEER_CHECKS_DISK_WARN_PERCENT", "0")
         # Most tests use scripts outside the task's directory as agents, and must give the same
-        # result whether or not a sandbox is installed. `tests/extensions/*/sandbox` tests the
-        # real one.
+        # result whether or not a sandbox is installed. `tests/engines/sandbox` tests the real one.
         patch.setenv("PEER_WORK_SANDBOX", "off")
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")

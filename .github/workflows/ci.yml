@@ -31,9 +31,9 @@ jobs:
           - target: ${{ github.event_name == 'schedule' && 'test-slow' || 'test' }}
           - target: coverage
           - target: test-without
-          - {target: test-integration, tests: "tests/[a-d]*/"}
-          - {target: test-integration, tests: "tests/e*/"}
-          - {target: test-integration, tests: "tests/[f-j]*/"}
+          - {target: test-integration, tests: "tests/[ab]*/"}
+          - {target: test-integration, tests: "tests/c*/"}
+          - {target: test-integration, tests: "tests/[d-j]*/"}
           - {target: test-integration, tests: "tests/[k-z]*/"}
     runs-on: ubuntu-24.04
     timeout-minutes: 250

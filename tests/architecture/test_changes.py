@@ -16,16 +16,16 @@ SOURCES = {
     "tests/conftest.py": "plugins = ['tests.support.plugin']",
     "tests/core/conftest.py": "from tests.support.fixtures import server",
     "tests/core/test_imports.py": "from tests.support import (\n    clock,\n    outer,\n)",
-    "tests/core/test_marked.py": "@pytest.mark.extensions('high')",
+    "tests/core/test_marked.py": "@pytest.mark.extensions('coding')",
     "tests/core/test_runs.py": "run('-m', 'tests.program'), with_name('script.py')",
     "tests/docs/test_pages.py": "",
-    "tests/extensions/high/test_high.py": "from benchmarks import load",
+    "tests/coding/tasks/test_high.py": "from benchmarks import load",
     "tests/extensions/low/test_low.py": "(root / 'SPEC.md').read_text()",
     "tests/extensions/other/test_other.py": "",
     "tests/program/__main__.py": "",
     "tests/support/outer.py": "from tests.support.inner.part import value",
 }
-DEPENDENTS = {"low": {"low", "high"}, "high": {"high"}, "other": {"other"}}
+PARTS = ("coding", "low", "other")
 EVERYTHING = "imports marked runs pages high low other"
 
 
@@ -42,8 +42,8 @@ EVERYTHING = "imports marked runs pages high low other"
         ("tests/program/cases/first.json", "runs"),
         ("tests/core/script.py", "runs"),
         ("benchmarks/load.py", "high"),
-        ("peer/extensions/low/schema.sql", "low high marked pages"),
-        ("peer/extensions/high/hooks.py", "high marked pages"),
+        ("peer/extensions/low/schema.sql", "low pages"),
+        ("peer/coding/tasks/hooks.py", "high marked pages"),
         ("peer/extensions/other/hooks.py", "other pages"),
         ("peer/extensions/removed/hooks.py", EVERYTHING),
         ("docs/guides/mail.md", "pages"),
@@ -53,7 +53,7 @@ EVERYTHING = "imports marked runs pages high low other"
     ],
 )
 def test_change_selects_the_tests_that_it_can_affect(path: str, names: str) -> None:
-    _, files = Selector(SOURCES, DEPENDENTS).select(path)
+    _, files = Selector(SOURCES, PARTS).select(path)
     assert {Path(file).stem.removeprefix("test_") for file in files} == {"rules", *names.split()}
 
 

@@ -2,8 +2,9 @@
 
 A rule id such as `PAGE-3` is defined exactly once, in bold (`**PAGE-3**`). SPEC.md defines the
 rules that other implementations rely on, and docs/spec/core.md the further guarantees of
-this implementation. An extension has both in its chapter in docs/spec. Tests and code cite ids
-without bold. The behaviour that a rule requires is checked by the tests that cite it.
+this implementation. Engines, channels and each optional part have both in their chapters.
+Tests and code cite ids without bold. The behaviour that a rule requires is checked
+by the tests that cite it.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from tests.support.specification import read_specification
 if TYPE_CHECKING:
     from tests.conftest import Source
 
+CODING_PARTS = ("code", "delegation", "forge", "handoff", "lessons", "pools", "sessions", "tasks")
 RULE_DEFINITION = re.compile(r"\*\*([A-Z]+-[0-9]+)\*\*")
 RULE_ID = re.compile(r"\b([A-Z]+-[0-9]+)\b")
 
@@ -41,9 +43,16 @@ def defined_rules(rules_text: str) -> set[str]:
     return set(RULE_DEFINITION.findall(rules_text))
 
 
-def test_every_extension_has_a_chapter_of_the_specification(root: Path) -> None:
-    extensions = {file.parent.name for file in root.glob("peer/extensions/*/__init__.py")}
-    assert {file.stem for file in root.glob("docs/spec/*.md")} == {"core", *extensions}
+def test_chapters_of_the_specification_mirror_the_tree(root: Path) -> None:
+    expected = {"core", "engines", "channels"}
+    expected |= {
+        f"extensions/{file.parent.name}" for file in root.glob("peer/extensions/*/__init__.py")
+    }
+    expected |= {f"coding/{name}" for name in CODING_PARTS}
+    directory = root / "docs/spec"
+    chapters = {file.relative_to(directory).with_suffix("") for file in directory.rglob("*.md")}
+    assert {chapter.as_posix() for chapter in chapters} == expected
+    assert all((root / "peer" / name / "__init__.py").exists() for name in expected - {"core"})
 
 
 def test_every_specification_rule_is_defined_once(rules_text: str, defined_rules: set[str]) -> None:

@@ -1,4 +1,4 @@
-"""Checks that the core names no extension, and that an extension names only those it requires."""
+"""Checks that the core names no optional part, and that no such part names another."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from peer.home.extension_points import list_manifests
-from tests.support.harness.removal import list_dependents
+from tests.support.harness.removal import get_directory
 from tests.support.module_graph import get_module_name, iter_imported_names
 
 if TYPE_CHECKING:
@@ -22,12 +22,11 @@ MAX_IMPORTED_CORE_MODULES = 230
 TABLE_DEFINITION = re.compile(r"CREATE (?:VIRTUAL )?TABLE IF NOT EXISTS (\w+)")
 TABLE_USE = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)")
 REFERENCE = re.compile(r"[\w.]+:\w+")
-EXTENSION_NAME = re.compile(r"\bpeer[./]extensions[./](\w+)")
-EXTENSION_IMPORT = re.compile(r"(?:from|import) peer\.extensions\.(\w+)")
+EXTENSION_NAME = re.compile(r"\bpeer[./](?:extensions[./]|(?=coding[./]))(\w+)")
 
 
 def get_owner(path: str) -> str:
-    """Return the name of the extension that a source file belongs to, or an empty string."""
+    """Return the name of the optional part that a source file belongs to, or an empty string."""
     match = EXTENSION_NAME.match(path)
     return match[1] if match else ""
 
@@ -37,8 +36,7 @@ def test_core_names_no_extension(sources: list[Source]) -> None:
     assert not [source.path for source in core if EXTENSION_NAME.search(source.text)]
 
 
-def test_modules_use_only_the_code_and_tables_of_required_extensions(sources: list[Source]) -> None:
-    users = {manifest.name: list_dependents(manifest.name) for manifest in list_manifests()}
+def test_modules_use_only_the_code_and_tables_of_their_own_part(sources: list[Source]) -> None:
     table_owners = {
         table: manifest.name
         for manifest in list_manifests()
@@ -47,13 +45,13 @@ def test_modules_use_only_the_code_and_tables_of_required_extensions(sources: li
     }
     for source in sources:
         used = {table_owners.get(table, "") for table in TABLE_USE.findall(source.text)} - {""}
-        for name in used.union(EXTENSION_IMPORT.findall(source.text)):
-            assert get_owner(source.path) in users[name], f"{source.path} uses {name}"
+        for name in used.union(EXTENSION_NAME.findall(source.text)):
+            assert get_owner(source.path) == name, f"{source.path} uses {name}"
 
 
 def test_manifests_import_only_their_base_class(sources: list[Source]) -> None:
     for source in sources:
-        if source.path == f"peer/extensions/{get_owner(source.path)}/__init__.py":
+        if source.path == f"peer/{get_directory(get_owner(source.path))}/__init__.py":
             imports = re.findall(r"^\s*(?:from \S+ )?import \w+$", source.text, re.MULTILINE)
             assert [line.strip() for line in imports] == ["from peer.home.manifest import Manifest"]
 

@@ -71,7 +71,8 @@ def load_layers(root: Path) -> list[str]:
     """Return the layers of the contract, the highest first."""
     config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
     contracts = config["tool"]["importlinter"]["contracts"]
-    return next(list(each["layers"]) for each in contracts if each["id"] == "layers")
+    layers = next(each["layers"] for each in contracts if each["id"] == "layers")
+    return [name for layer in layers for name in layer.split(" | ")]
 
 
 def test_contract_of_the_core_lists_exactly_the_directories(
@@ -102,7 +103,12 @@ def test_only_the_documented_strings_name_a_module_of_a_higher_layer(
         if (match := re.fullmatch(r"peer\.(\w+)\.[\w.:]+", node.value))
         and match[1] in layers[: layers.index(source.path.split("/")[1])]
     }
-    assert {path for path, _ in references} == {"peer/trust/approvals/kinds.py"}, references
+    assert {path for path, _ in references} == {
+        "peer/agents/runner/engine/turn_run.py",  # The server of a turn's tools.
+        "peer/home/config/settings.py",  # Sections.
+        "peer/service/tick/channels.py",  # The entry point of the chat's process.
+        "peer/trust/approvals/kinds.py",
+    }, references
 
 
 def test_no_import_cycle_passes_through_the_init_module_of_a_package() -> None:
@@ -124,9 +130,10 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 
 # The importing module, the import to add to it, and the start of the broken contract's name.
 PLANTED = [
-    ("peer.interfaces.cli.errors", "peer.home.config.channel_settings", "Layers of the core"),
-    ("peer.coding.tasks.settings", "peer.home.config.channel_settings", "Layers of extensions"),
-    ("peer.extensions.a2a.tokens", "peer.engines.settings", "Chat and A2A"),
+    ("peer.interfaces.cli.errors", "peer.coding.tasks.settings", "Layers of the core"),
+    ("peer.coding.tasks.settings", "peer.extensions.search.state_keys", "Layers of the core"),
+    ("peer.engines.state_keys", "peer.agents.definition.config", "Layers of the core"),
+    ("peer.extensions.a2a.tokens", "peer.extensions.search.state_keys", "Extensions do not"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
     ("peer.home.clock", "peer.service.tick.phases", "Layers of the core"),
@@ -392,13 +399,19 @@ def list_loaded_modules(sources: list[Source]) -> set[str]:
 @pytest.mark.integration
 def test_importing_every_module_loads_no_slow_library(sources: list[Source]) -> None:
     """Importing pydantic alone takes six times as long as starting the interpreter."""
-    # This package is built on the MCP SDK. It is loaded by name, so no other module may import it.
-    others = [source for source in sources if "/engines/mcp_client/" not in source.path]
+    # This package is built on the MCP SDK. Other modules import it only inside functions.
+    others = [source for source in sources if "/connections/mcp_client/" not in source.path]
     assert not list_loaded_modules(others) & SLOW_LIBRARIES
 
 
 @pytest.mark.integration
 def test_importing_core_modules_loads_no_web_or_mcp_library(sources: list[Source]) -> None:
-    excluded = ("peer/interfaces/web/", "peer/interfaces/mcp/", "peer/extensions/")
+    excluded = (
+        "peer/interfaces/web/",
+        "peer/interfaces/mcp/",
+        "peer/agents/connections/mcp_client/",
+        "peer/coding/",
+        "peer/extensions/",
+    )
     core_sources = [source for source in sources if not source.path.startswith(excluded)]
     assert not list_loaded_modules(core_sources) & CORE_EXCLUDED_LIBRARIES

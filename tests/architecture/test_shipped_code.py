@@ -24,8 +24,8 @@ pytestmark = pytest.mark.integration
 ENTRY_POINTS = ("peer.__main__", "peer.kernel.base.launcher")  # Scheduled jobs name the second.
 # These are found by their place, or copied to an agent's directory.
 FOUND_BY_PLACE = re.compile(
-    r"peer\.extensions\.(\w+|engines\.programs\.\w+)"
-    r"|peer\.(interfaces|extensions\.\w+)\.operations\..+"
+    r"peer\.(coding|extensions\.\w+|engines\.programs\.\w+)"
+    r"|peer\.(interfaces|coding(\.\w+)?|extensions\.\w+)\.operations\..+"
     r"|peer\.interfaces\.(cli\.commands|demo\.agents)\..+"
 )
 # Users and libraries call these.

@@ -9,7 +9,7 @@ from peer.trust.policy import Action, Exit, Party, Verdict, decide
 
 def read_specification(root: Path) -> str:
     """Return SPEC.md followed by the chapters in docs/spec, given the repository's root."""
-    files = [root / "SPEC.md", *sorted((root / "docs/spec").glob("*.md"))]
+    files = [root / "SPEC.md", *sorted((root / "docs/spec").rglob("*.md"))]
     return "\n\n".join(file.read_text(encoding="utf-8") for file in files)
 
 

@@ -6,8 +6,8 @@ Tests run commands in subprocesses, and manifests load code by name, so the prod
 show what a test uses. The selection therefore follows the layers:
 
 - A file in `tests/` or `benchmarks/` affects the tests that name it, directly or through a helper.
-- An extension affects its tests, those of the extensions that require it, those that are marked
-  with one of them, and the suites that check the whole product.
+- An optional part affects its tests, those that are marked with it, and the suites that check the
+  whole product.
 - A document affects `tests/docs/` and the tests that read it.
 - Anything else, including the core, affects every test.
 
@@ -24,8 +24,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path, PurePosixPath
 
-from tests.conftest import EXTENSIONS, WHOLE_PRODUCT_SUITES
-from tests.support.harness.removal import ROOT, list_dependents
+from tests.conftest import EXTENSIONS
+from tests.support.harness.removal import ROOT, get_directory
 
 _DIRECTORIES = ("tests", "benchmarks")
 _DOTTED_NAME = re.compile(r"\b(?:tests|benchmarks)(?:\.\w+)+")
@@ -35,20 +35,33 @@ _EXTENSION_MARK = re.compile(r"mark\.(?:extensions|model)\b(?:\(([^)]*)\))?")
 _READS_REPOSITORY = re.compile(r"\b(ROOT|root)\b|\.parents\[")
 _HARNESS = ("tests/conftest.py", "tests/support/harness/")  # There, "docs" is a suite of tests.
 _LISTED_PATHS = 3
+# These suites need the optional parts, or expect more if there are any.
+_WHOLE_PRODUCT_SUITES = (
+    "architecture/",
+    "docs/",
+    "interfaces/api/test_peer.py",
+    "interfaces/cli/test_json_contract.py",
+    "interfaces/cli/test_run.py",
+    "interfaces/cli/test_structure.py",
+    "interfaces/demo/",
+    "interfaces/mcp/",
+    "home/storage/",
+    "home/test_extension_points.py",
+)
 
 
 class Selector:
     """The rules that map a changed path to test files."""
 
-    def __init__(self, sources: Mapping[str, str], dependents: Mapping[str, set[str]]) -> None:
+    def __init__(self, sources: Mapping[str, str], parts: Collection[str]) -> None:
         """Index the tests.
 
         Args:
             sources: The text of each Python file in `tests/` and `benchmarks/`, by path.
-            dependents: For each extension, its own name and those of all that require it.
+            parts: The names of the optional parts.
         """
         self._sources = sources
-        self._dependents = dependents
+        self._parts = {*parts}
         self._users: dict[str, set[str]] = defaultdict(set)
         for path, text in sources.items():
             for name in _list_names(text):
@@ -57,12 +70,13 @@ class Selector:
 
     def select(self, path: str) -> tuple[str, set[str]]:
         """Return the reason for which a changed or deleted path affects tests, and their files."""
-        parts = path.split("/")
-        if parts[0] in _DIRECTORIES:
+        top = path.partition("/")[0]
+        owners = [name for name in self._parts if path.startswith(f"peer/{get_directory(name)}/")]
+        if top in _DIRECTORIES:
             reason, files = "test code", self._find_readers(path)
-        elif parts[:2] == ["peer", "extensions"] and parts[2] in self._dependents:
-            reason, files = f"the extension {parts[2]}", self._find_extension_users(parts[2])
-        elif parts[0] == "docs" or (len(parts) == 1 and path.endswith(".md")):
+        elif owners:
+            reason, files = f"the part {owners[0]}", self._find_part_users(owners[0])
+        elif top == "docs" or (top == path and path.endswith(".md")):
             reason, files = "documents", self._find_document_readers(path)
         else:
             return "the core or the set-up, on which every test depends", self.tests
@@ -82,15 +96,13 @@ class Selector:
                 return {path, *modules}
         return self.tests
 
-    def _find_extension_users(self, name: str) -> set[str]:
-        names = self._dependents[name]
-        suites = {*WHOLE_PRODUCT_SUITES} - {"extensions/"}
-        files = self._list_tests(*suites, *(f"extensions/{name}/" for name in names))
+    def _find_part_users(self, name: str) -> set[str]:
+        files = self._list_tests(*_WHOLE_PRODUCT_SUITES, f"{get_directory(name)}/")
         for path, text in self._sources.items():
             for arguments in _EXTENSION_MARK.findall(text):
                 marked = set(re.findall(r"\w+", arguments))
                 # A mark without a known name, such as a variable, may stand for any extension.
-                if marked & names or not marked or marked - self._dependents.keys():
+                if name in marked or not marked or marked - self._parts:
                     files.add(path)
         return files
 
@@ -189,7 +201,7 @@ def main() -> int:
         for directory in _DIRECTORIES
         for file in (ROOT / directory).rglob("*.py")
     }
-    selector = Selector(sources, {name: list_dependents(name) for name in EXTENSIONS})
+    selector = Selector(sources, EXTENSIONS)
     print(f"Changes since {commit[:9]}:")
     selected = _select_and_explain(selector, changes)
     print(f"Selected {len(selected)} of {len(selector.tests)} test files.")

@@ -16,6 +16,8 @@ FLOOR_PERCENT = {
     "peer/interfaces/demo": 55,
     "peer/interfaces/formatting": 70,
     "peer/knowledge/gossip": 72,
+    "peer/coding": 65,
+    "peer/engines": 65,
     "peer/extensions": 65,
     "peer/membership": 70,
     "peer/platform": 55,

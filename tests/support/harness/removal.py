@@ -1,11 +1,10 @@
-"""Run the tests in a copy of the repository from which extensions have been removed.
+"""Run the tests in a copy of the repository from which optional parts have been removed.
 
-    python -m tests.support.harness.removal all [PYTEST_ARGUMENT…]      the bare core
-    python -m tests.support.harness.removal leaves [PYTEST_ARGUMENT…]   each that no other needs
-    python -m tests.support.harness.removal NAME [PYTEST_ARGUMENT…]     it and those that need it
+    python -m tests.support.harness.removal all [PYTEST_ARGUMENT…]   the core alone
+    python -m tests.support.harness.removal NAME [PYTEST_ARGUMENT…]  without one part
 
-An extension is removed by deleting its directories in `peer/extensions` and `tests/extensions`. The
-copy has its own virtual environment, so that no subprocess can import the original code.
+A part is removed by deleting its directories in `peer/` and `tests/`. The copy has its own virtual
+environment, so that no subprocess can import the original code.
 """
 
 from __future__ import annotations
@@ -27,23 +26,19 @@ ROOT = Path(__file__).resolve().parents[3]
 _REPOSITORY_SUITES = ("architecture", "docs")
 
 
-def list_dependents(name: str) -> set[str]:
-    """Return the names of an extension and of all that need it, directly or not."""
-    names = {name}
-    for manifest in list_manifests():
-        if names.intersection(manifest.requires):
-            names.add(manifest.name)
-    return names
+def get_directory(name: str) -> str:
+    """Return the path of `coding` or of a built-in extension, below both `peer/` and `tests/`."""
+    return name if name == "coding" else f"extensions/{name}"
 
 
 def copy_without(names: Collection[str], copy: Path) -> Path:
-    """Copy the repository without these extensions, and return the interpreter of the copy."""
+    """Copy the repository without these parts, and return the interpreter of the copy."""
     ignored = shutil.ignore_patterns(".venv", ".git", ".*_cache", ".hypothesis", "build")
     shutil.copytree(ROOT, copy, symlinks=True, ignore=ignored)
     (copy / "build").symlink_to(ROOT / "build")
     for name in names:
-        shutil.rmtree(copy / "peer/extensions" / name)
-        shutil.rmtree(copy / "tests/extensions" / name, ignore_errors=True)
+        shutil.rmtree(copy / "peer" / get_directory(name))
+        shutil.rmtree(copy / "tests" / get_directory(name), ignore_errors=True)
     for suite in _REPOSITORY_SUITES:
         for file in (copy / "tests" / suite).glob("test_*.py"):
             file.unlink()
@@ -65,7 +60,7 @@ def copy_without(names: Collection[str], copy: Path) -> Path:
 
 
 def install_only(names: Collection[str], cli: PeerCli) -> PeerCli:
-    """Return commands for the same home that run a copy of the package with only some extensions.
+    """Return commands for the same home that run a copy of the package with only the named parts.
 
     This is cheap enough for a test. The processes that those commands start run the copy too.
     """
@@ -82,21 +77,16 @@ def install_only(names: Collection[str], cli: PeerCli) -> PeerCli:
 
 
 def main(choice: str, *pytest_arguments: str) -> int:
-    """Test each chosen set of removals, and return 0 if all pass."""
-    dependents = {manifest.name: list_dependents(manifest.name) for manifest in list_manifests()}
-    choices = {name: [names] for name, names in dependents.items()}
-    choices["all"] = [set(dependents)]
-    choices["leaves"] = [names for names in dependents.values() if len(names) == 1]
-    if choice not in choices:
-        sys.exit(f"unknown extension {choice}; choose from {', '.join(choices)}")
-    codes = []
-    for names in choices[choice]:
-        print(f"Testing without: {', '.join(sorted(names))}", flush=True)
-        with tempfile.TemporaryDirectory(prefix="removal-") as folder:
-            python = copy_without(names, Path(folder, "repository"))
-            command = [str(python), "-m", "pytest", *pytest_arguments]
-            codes.append(subprocess.run(command, cwd=python.parents[2], check=False).returncode)
-    return int(any(codes))
+    """Run pytest without the chosen part, or without all, and return its exit code."""
+    known = [manifest.name for manifest in list_manifests() if manifest.is_built_in]
+    if choice not in (*known, "all"):
+        sys.exit(f"unknown part {choice}; choose from {', '.join(known)} or all")
+    names = known if choice == "all" else [choice]
+    print(f"Testing without: {', '.join(names)}", flush=True)
+    with tempfile.TemporaryDirectory(prefix="removal-") as folder:
+        python = copy_without(names, Path(folder, "repository"))
+        command = [str(python), "-m", "pytest", *pytest_arguments]
+        return subprocess.run(command, cwd=python.parents[2], check=False).returncode
 
 
 if __name__ == "__main__":
