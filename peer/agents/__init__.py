@@ -29,5 +29,5 @@ Each imports only those before it.
 A module `store` has its package's queries, read as `home[STORE]`. Lower layers know only
 what their checks and heartbeats need: `peer.home.agent_facts`, `peer.home.turn_journal` and
 `peer.home.storage.usage`. `peer.service` decides when an agent is ticked, `peer.interfaces`
-presents it, and the extension `engines` runs models.
+presents it, and `peer.engines` runs models.
 """

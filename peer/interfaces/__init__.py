@@ -9,7 +9,8 @@ cli                    The command line.
 terminal               The view of `peer chat`.
 mcp                    The server that gives agents their tools.
 web                    The dashboard.
-chat, gateway          The places at which other extensions add to a chat or a gateway.
+chat                   Notifications and the conversation on a phone.
+gateway                The place at which the coding tools add tasks to a gateway.
 installation           `peer setup` and `peer uninstall`.
 demo                   `peer demo`.
 views, formatting      The summaries that several interfaces show, and their text.

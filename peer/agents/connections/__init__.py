@@ -3,7 +3,8 @@
 transport    `Call`, `Reply`, and the interface of the code that reaches a service.
 secrets      An agent's secrets: filled into its owner's templates, and masked in replies.
 paths        The one form of an HTTP call that permission, the journal and the server all see.
-http         The transport of an HTTP API. The extension `engines` supplies that of MCP.
+http         The transport of an HTTP API.
+mcp_client   The transport of an MCP server.
 store        The changing calls.
 results      The result of a call, and its errors.
 permissions  The patterns of `allow`, and the approvals for good.

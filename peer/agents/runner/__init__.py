@@ -11,5 +11,6 @@
     check      The entry point of a routine's check (`peer.agents.routines.checks`).
     ticker     The ticks that both processes run for the layer that has started them.
 
-An extension supplies the runner for engines, at the point `runners`.
+`engine` takes a turn with an engine. `conversations` keeps its sessions for a repeat, and
+`protection` keeps it from changing its own instructions.
 """

@@ -3,7 +3,7 @@
 `quote_untrusted` leaves `@` and `$` alone, because most readers give them no meaning. The engine
 and the waker of a program that does choose one of these functions in `escape_mentions`. It is
 applied where a text enters the program: in `EngineSupervisor` for prompts and notes, and in the
-`sessions` extension for wake-ups and the output of hooks. No program expands a tool's result.
+coding tools for wake-ups and the output of hooks. No program expands a tool's result.
 """
 
 from __future__ import annotations

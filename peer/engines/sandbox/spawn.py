@@ -19,7 +19,7 @@ from peer.platform.shell import split_command
 
 # If a git hook runs `peer do`, the git variables name the hook's repository.
 _DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
-# A shell may still have this after the extension that declares it as a secret was removed.
+# A shell may still have this after `telegram.token` was changed to name a file.
 _FORMER_SECRETS = ("TELEGRAM_TOKEN",)
 
 

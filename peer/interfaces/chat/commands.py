@@ -22,7 +22,7 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import ControlAction
 
-# The arguments and the summary of each command of this extension.
+# The arguments and the summary of each built-in command.
 _OWN_COMMANDS = {
     "/ask": ("AGENT [TEXT]", "Talk to another agent."),
     "/status": ("", "Show what needs you, and your agents."),

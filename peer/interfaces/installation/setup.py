@@ -1,4 +1,4 @@
-"""Plan and apply a machine's setup: the extensions' steps, its service and its schedule.
+"""Plan and apply a machine's setup: its steps, its service and its schedule.
 
 Every step is idempotent, and a failed one does not stop the others. The result comes from the
 checks of `peer doctor`, so a part counts as working only if it was seen to work.
@@ -40,7 +40,7 @@ class SetupPlan:
 
     Attributes:
         network: The network.
-        steps: The steps of the extensions.
+        steps: The steps of the extensions and of the engines.
         scheduler: The name of the system's scheduler, or None if it has none.
         changes: A description of each change.
         missing: The prerequisites that only the user can provide, each with its remedy.
