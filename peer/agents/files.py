@@ -14,14 +14,13 @@ from contextlib import nullcontext
 from pathlib import PurePath
 
 from peer.agents.definition.config import AgentConfig, load_agent_config
-from peer.agents.definition.paths import select_read_folders
+from peer.agents.definition.paths import list_private_paths, select_read_folders
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.peers import open_host
 from peer.agents.runner.launcher import INPUTS_FOLDER, get_turn_folder
 from peer.agents.turns.causes import list_file_names
 from peer.bus.mail.attachments import AttachmentSource, format_file_name, make_file_source
 from peer.bus.mail.save_attachments import save_attachments
-from peer.engines.sandbox.policy import list_private_paths
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer

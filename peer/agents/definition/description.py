@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
 from peer.agents.definition.connections import describe_connection, list_connection_risks
-from peer.agents.definition.engine_keys import describe_sandbox
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.definition.paths import load_other_agents
 from peer.bus.mail.exports import list_linked_clusters
@@ -33,6 +32,8 @@ def describe_grants(
         config: The configuration to describe.
         previous: The one that is in effect, or None for a new agent.
     """
+    from peer.agents.definition.engine_keys import describe_sandbox
+
     if config.engines:
         yield f"run {', or else '.join(config.engines)} for its turns"
     else:

@@ -16,6 +16,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.home.storage import Home, state_keys
 from peer.platform.untrusted_files import open_untrusted_file, overwrite_untrusted_file
 from soma_protocol.errors import UsageError
+from soma_protocol.records import NamedTuple
 
 CHECKLIST_FILE = "HEARTBEAT.md"
 DEFINITION_FILE = "agent.toml"
@@ -33,6 +34,25 @@ MAIN_NOTES = (NOTES_FILE, "MEMORY.md", "memory.md", "memories/MEMORY.md", "memor
 # OpenClaw and Hermes have the agent write the further ones, so they are notes unless imported.
 NOTE_FILES = (*MAIN_NOTES, "USER.md", "memories/USER.md", "TOOLS.md")
 NOTE_FOLDERS = ("memory", "memories")
+
+
+class Omission(NamedTuple):
+    """A file, skill or scheduled job that turns do not use, or use only in part.
+
+    Attributes:
+        subject: Its path in the directory, or a phrase that names it. An agent may have chosen it.
+        problem: The rest of the sentence that starts with the subject.
+        remedy: The fix.
+        is_minor: Whether the owner may well want it so, in which case `peer status` is silent.
+    """
+
+    subject: str
+    problem: str
+    remedy: str
+    is_minor: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.subject} {self.problem}; {self.remedy}"
 
 
 def find_notes(directory: str) -> list[str]:

@@ -25,8 +25,6 @@ from peer.agents.definition.connections import (
     parse_connection_key,
 )
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
-from peer.agents.definition.engine_keys import check_sandbox
-from peer.agents.definition.engine_options import choose_default_engine
 from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.keys import list_keys
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
@@ -141,6 +139,8 @@ def rebuild_config(
     Raises:
         UsageError: The definition is invalid, or unsafe on this machine.
     """
+    from peer.agents.definition.engine_keys import check_sandbox
+
     applied = applied or _Document(request._replace(previous=previous), b"").render()
     document = _Document(request, applied)
     config = document.parse_config()
@@ -296,6 +296,8 @@ class _Document:
 
     def build_config(self, applied: bytes | None) -> AgentConfig:
         """Return the checked configuration. `applied` is as in `build_definition`."""
+        from peer.agents.definition.engine_keys import check_sandbox
+
         request = self._request
         config = self.parse_config()
         for routine in config.routines:
@@ -334,6 +336,8 @@ class _Document:
 
     def _choose_engines(self, applied: bytes | None) -> tuple[str, ...]:
         """Return the default engine. It is chosen once, so that other edits do not change it."""
+        from peer.agents.definition.engine_options import choose_default_engine
+
         previous = self._request.previous
         if previous and previous.engines and applied:
             earlier = parse_toml(self.path, decode_source(self.path, applied))

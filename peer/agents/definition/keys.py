@@ -9,7 +9,6 @@ from pathlib import PurePath
 
 from peer.agents.definition.config import MAX_KEEP_DAYS
 from peer.agents.definition.directory import read_answer_file
-from peer.agents.definition.engine_keys import ENGINE_KEYS
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.agents.definition.paths import shorten_path
 from peer.home.extension_points import list_hooks
@@ -28,6 +27,8 @@ _MAX_ANSWER_FILES = 10
 
 def list_keys() -> dict[str, AgentKey]:
     """Return the keys of the core and of the extensions, by name."""
+    from peer.agents.definition.engine_keys import ENGINE_KEYS
+
     added = [key for hooks in list_hooks(DefinitionHooks) for key in hooks.keys]
     return {key.name: key for key in (*_KEYS, *ENGINE_KEYS, *added)}
 

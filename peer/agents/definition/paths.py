@@ -19,7 +19,6 @@ from typing import NamedTuple
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
 from peer.agents.definition.hooks import AgentRequest
-from peer.engines.sandbox.policy import list_private_paths
 from peer.home.agent_facts import find_host_folder, is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in
@@ -185,6 +184,13 @@ def select_read_folders(host: LocalPeer, name: str, config: AgentConfig) -> Read
         else:
             folders.append(folder)
     return ReadFolders(folders, remarks)
+
+
+def list_private_paths(host: LocalPeer) -> list[str]:
+    """Return the paths of the keys and logins that every sandbox hides."""
+    from peer.engines.sandbox import policy  # A tick rarely needs the sandbox.
+
+    return policy.list_private_paths(host)
 
 
 def _list_secret_paths(host: LocalPeer, name: str) -> dict[str, str]:

@@ -12,13 +12,13 @@ from contextlib import suppress
 from pathlib import PurePath
 
 from peer.agents.definition.config import load_agent_config
+from peer.agents.definition.paths import list_private_paths
 from peer.agents.journal.store import JournalStore
 from peer.agents.memory.passages import split_markdown, split_text
 from peer.agents.memory.store import MemoryStore, Passage, Source
 from peer.agents.peers import open_host
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.sender import find_message
-from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.platform.untrusted_files import open_untrusted_file

@@ -16,6 +16,7 @@ from typing import Any
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE
+from peer.agents.definition.paths import list_private_paths
 from peer.agents.peers import open_host
 from peer.agents.snapshots import scan
 from peer.agents.snapshots.capture import decode_snapshot, encode_snapshot, take_snapshot
@@ -27,7 +28,6 @@ from peer.agents.snapshots.store import (
     has_record,
     open_store,
 )
-from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secrets import SecretDetector, is_environment_file

@@ -22,7 +22,6 @@ from peer.agents.definition.directory import (
     SKILLS_FOLDER,
     read_checklist,
 )
-from peer.agents.workspace.reader import Workspace
 from peer.home.text import HIDDEN_CHARACTERS, format_count
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
@@ -140,6 +139,8 @@ def check_edit(config: AgentConfig, edit: Edit) -> EditPlan:
 
 def _check_prompt(config: AgentConfig, path: str, previous: str, content: str) -> None:
     """Raise `UsageError` if a file's new content would give a model more or less than that."""
+    from peer.agents.workspace.reader import Workspace
+
     before = Workspace(config.directory)
     after = Workspace(config.directory, {path: content})
     # The agent may have written the imported file, which the diff does not show.
@@ -157,6 +158,8 @@ def _check_prompt(config: AgentConfig, path: str, previous: str, content: str) -
 
 
 def _check_path(config: AgentConfig, path: str) -> None:
+    from peer.agents.workspace.reader import Workspace
+
     if path in INSTRUCTION_FILES or re.fullmatch(_NEW_SKILL, path):
         return
     if path == CHECKLIST_FILE:

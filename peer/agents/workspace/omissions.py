@@ -15,12 +15,12 @@ from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import (
     CHECKLIST_FILE,
     MAX_CHECKLIST_BYTES,
+    Omission,
     list_entries,
     read_answer_file,
     read_beginning,
     read_checklist,
 )
-from peer.agents.workspace.reader import Omission, Workspace
 from peer.home.schedule import NEVER
 from peer.home.text import Row, one_line
 from peer.platform.untrusted_files import open_untrusted_file
@@ -48,6 +48,8 @@ def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omis
     """Return an agent's omissions as its directory is now, the minor ones last or not at all."""
     omissions: list[Omission] = []
     if config.engines:
+        from peer.agents.workspace.reader import Workspace
+
         workspace = Workspace(config.directory)
         omissions += workspace.omissions
         if with_minor:  # These can be slow to find.

@@ -15,7 +15,6 @@ import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePath
-from typing import NamedTuple
 
 from peer.agents.definition.directory import (
     ANSWER_INSTRUCTIONS,
@@ -26,6 +25,7 @@ from peer.agents.definition.directory import (
     NOTE_FOLDERS,
     SKILL_FILE,
     SKILLS_FOLDER,
+    Omission,
     list_entries,
 )
 from peer.engines.catalog import list_equipment_paths
@@ -55,25 +55,6 @@ _SKIPPED_FOLDERS = (".git", ".venv", "node_modules")
 _SPLIT_BYTES = 3  # A cut can leave this much of a character.
 _DAILY_NOTES = 2
 _DAILY_NOTE = re.compile(r"/(\d{4}-\d\d-\d\d)([^/]*)$")
-
-
-class Omission(NamedTuple):
-    """A file, skill or scheduled job that turns do not use, or use only in part.
-
-    Attributes:
-        subject: Its path in the directory, or a phrase that names it. An agent may have chosen it.
-        problem: The rest of the sentence that starts with the subject.
-        remedy: The fix.
-        is_minor: Whether the owner may well want it so, in which case `peer status` is silent.
-    """
-
-    subject: str
-    problem: str
-    remedy: str
-    is_minor: bool = False
-
-    def __str__(self) -> str:
-        return f"{self.subject} {self.problem}; {self.remedy}"
 
 
 def list_skill_directories() -> list[str]:

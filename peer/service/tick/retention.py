@@ -22,7 +22,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
 from peer.home.tick_report import TickReport
-from peer.service.tick.engines import ENGINE_JOBS
 from peer.service.tick.jobs import Tick
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, canonical
@@ -79,6 +78,8 @@ def apply_retention(tick: Tick) -> None:
         return
     if unread := _prune_home(peer, retention, day):
         report.problems.append(f"deleted {unread} messages that were still unread after a year")
+    from peer.service.tick.engines import ENGINE_JOBS
+
     tick.run_jobs(ENGINE_JOBS)
     tick.run_stage("retention")
 
