@@ -33,7 +33,7 @@ pytest_plugins = [
 ]
 
 PACKAGES = ("peer", "protocol", "registry")
-EXTENSIONS = {manifest.name for manifest in list_manifests()} | {"coding"}
+EXTENSIONS = {manifest.name for manifest in list_manifests()}
 _EMBEDDING_MODULE = "peer.extensions.search.embedding"
 OPTIONAL_SUITES = ("tests/coding/", "tests/extensions/")
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
@@ -161,7 +161,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Otherwise a worker would outlive each test that leaves a task unfinished.
         patch.setenv("PEER_WORK_AWAKE", "no")
         # Peers that a test builds in memory have the default settings, whatever the environment.
-        if "tasks" in EXTENSIONS:
+        if "coding" in EXTENSIONS:
             target = "peer.coding.tasks.dispatch.launcher.is_inhibitor_installed"
             patch.setattr(target, lambda: False)
         patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)

@@ -45,7 +45,8 @@ class ExtensionPoint(Generic[T]):
     def _iter_references(self) -> Iterator[tuple[Manifest, str, str]]:
         for manifest in list_manifests():
             for name, reference in getattr(manifest, self._attribute, {}).items():
-                yield manifest, name, reference
+                for each in reference.split():
+                    yield manifest, name, each
 
 
 _HOOKS = ExtensionPoint[type]("hooks")
@@ -100,7 +101,7 @@ def list_manifests() -> Sequence[Manifest]:
 
 def _get_rank(manifest: Manifest) -> tuple[bool, bool, str]:
     """Put the built-in extensions first, then the coding tools, and then the separate ones."""
-    return not manifest.is_built_in, manifest.package.startswith("peer.coding"), manifest.package
+    return not manifest.is_built_in, manifest.package == "peer.coding", manifest.package
 
 
 def _sort_by_requirements(remaining: list[Manifest]) -> list[Manifest]:

@@ -1,9 +1,10 @@
 """The manifest, in which an extension names its contributions to the extension points.
 
-An extension is a package in `peer.extensions`, or in the namespace package `peer_extensions` if it
-is distributed separately. Its `__init__.py` defines `Extension`, a subclass of `Manifest`. Every
-command imports all manifests, so they import nothing but this module, and name their code as
-`MODULE:OBJECT`, relative to their package. That module is imported when its object is needed.
+An extension is `peer.coding`, a package in `peer.extensions`, or one in the namespace package
+`peer_extensions` if it is distributed separately. Its `__init__.py` defines `Extension`, a subclass
+of `Manifest`. Every command imports all manifests, so they import nothing but this module, and name
+their code as `MODULE:OBJECT`, relative to their package. That module is imported when its object is
+needed.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class Manifest:
     item_receivers: Mapping[str, str] = {}  # The function that applies a received item, by kind.
     worker_items: Mapping[str, str] = {}  # By kind, a test of the bodies that pool workers send.
     heartbeat_sections: Mapping[str, str] = {}  # A `HeartbeatSection` for each field's name.
+    operations: Sequence[str] = ("operations",)  # Its packages of operations, where they exist.
     commands: Mapping[str, str] = {}  # By their words, such as "agent engines".
     command_summaries: Mapping[str, str] = {}  # For `peer help`, which hides the other commands.
     command_traits: Mapping[str, Sequence[str]] = {}  # See `list_commands_with`.
@@ -80,17 +82,24 @@ def import_manifests() -> Iterator[Manifest]:
 
     This is for the paths that cannot afford `peer.home.extension_points`.
     """
-    for parent in ("peer.coding", "peer.extensions", "peer_extensions"):
+    # The coding tools come first, because they have the most frequent fast command.
+    root = sys.modules["peer"].__path__[0]
+    if _is_package(path := os.path.join(root, "coding")):
+        yield _import_manifest("peer.coding", path)
+    for parent in ("peer.extensions", "peer_extensions"):
         try:
             directories = import_member(f"{parent}:__path__")
         except ModuleNotFoundError:
             continue
         for directory in directories:
-            # In this order, the search for the most frequent fast command ends soonest.
-            for name in sorted(os.listdir(directory), reverse=True):
-                path = os.path.join(directory, name)
-                if os.path.isfile(os.path.join(path, "__init__.py")):
+            for name in sorted(os.listdir(directory)):
+                if _is_package(path := os.path.join(directory, name)):
                     yield _import_manifest(f"{parent}.{name}", path)
+
+
+def _is_package(path: str) -> bool:
+    """Return whether a directory is a package. A deleted one may have left its `__pycache__`."""
+    return os.path.isfile(os.path.join(path, "__init__.py"))
 
 
 def _import_manifest(package: str, path: str) -> Manifest:

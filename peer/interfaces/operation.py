@@ -316,15 +316,18 @@ def list_tool_operations(kind: CallerKind) -> list[Operation[Any, ..., Any]]:
 
 def _list_modules(noun: str, first: str = "") -> Iterator[tuple[str, str]]:
     """Yield the name and path of each module of a noun, or of all, beginning with the core's."""
-    places = [("peer.interfaces", os.path.dirname(__file__))]
-    places += [(each.package, each.get_path("")) for each in list_manifests()]
+    places = [("peer.interfaces.operations", os.path.join(os.path.dirname(__file__), "operations"))]
+    places += [
+        (f"{manifest.package}.{name}", manifest.get_path(name.replace(".", os.sep)))
+        for manifest in list_manifests()
+        for name in manifest.operations
+    ]
     for package, directory in places:
-        directory = os.path.join(directory, "operations")  # noqa: PLW2901
         for name in (name for name in _list_names(directory) if noun in ("", name)):
             verbs = sorted(_list_names(os.path.join(directory, name)), key=first.__ne__)
             for parts in [[name, verb] for verb in verbs] or [[name]]:
                 path = f"{os.path.join(directory, *parts)}.py"
-                yield ".".join([package, "operations", *parts]), path
+                yield ".".join([package, *parts]), path
 
 
 def _list_names(directory: str) -> list[str]:

@@ -13,7 +13,6 @@ from peer.home.manifest import Manifest
 from peer.interfaces.cli.groups import EXTENSION_COMMANDS
 from tests.support.peer_cli import PeerCli, make_network
 
-POINTS_OF_EXTENSIONS = ("secrets", "tree_queries")
 MANIFEST = """
 from peer.home.manifest import Manifest
 
@@ -46,7 +45,7 @@ def install_extension(
 def test_manifests_have_known_attributes_and_follow_their_requirements() -> None:
     earlier = set[str]()
     for manifest in list_manifests():
-        assert set(dir(type(manifest))) <= {*dir(Manifest), *POINTS_OF_EXTENSIONS}, "misspelt"
+        assert set(dir(type(manifest))) <= set(dir(Manifest)), "misspelt"
         assert earlier >= set(manifest.requires)
         earlier.add(manifest.name)
 

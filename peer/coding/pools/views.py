@@ -9,6 +9,8 @@ from peer.coding.tasks.progress.machines import find_admission_problem
 from peer.home.clock import read_clock
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_timestamp
+from peer.interfaces.views.hooks import MemberListing
+from peer.interfaces.views.models import Neighbour
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.names import get_worker_pool
 
@@ -67,3 +69,20 @@ def describe_pool(pool: Row) -> list[str]:
         f"admits and renews no workers: {pool['problem']}",
         f"name a running one: `peer squad coordinator {pool['squad']} NAME`",
     ]
+
+
+def add_pools(peer: LocalPeer, listing: MemberListing) -> None:
+    """Add each pool as a row with the fields of a member, and its own as `pool`."""
+    pools = list_pools(peer)
+    for pool in pools:
+        summary = Neighbour(
+            name=pool["name"],
+            state="alive" if pool["workers"] else "unknown",
+            phi=0.0,
+            last_seen_s=None,
+            lifecycle="busy" if pool["busy"] else "idle",
+            left=False,
+            reputation=None,
+        )
+        listing.rows.append(summary.to_json() | {"engines": None, "work": [], "pool": pool})
+    listing.notes.extend(format_pools(pools, "pool "))

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.coding.sessions.action_items import list_stuck_session_items
 from peer.coding.sessions.hooks.hooks import handle_hook
 from peer.coding.sessions.runtime import registry
-from peer.coding.sessions.view_hooks import list_stuck_session_items
 from peer.engines.programs.codex import transcript
 from peer.home.caller import Caller
 from tests.support.agents.sessions import SessionOpener, open_session

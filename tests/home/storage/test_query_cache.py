@@ -155,11 +155,15 @@ def test_value_of_the_wrong_type_is_refused(home: Home) -> None:
         home.state.put_all({X1: "one"})
 
 
+def _find_files(directory: Path, name: str) -> list[Path]:
+    return [path.relative_to(directory) for path in directory.rglob(name)]
+
+
 def test_each_declared_key_is_stored_under_its_own_unique_name() -> None:
     modules = [state_keys] + [
-        import_module(f"{manifest.package}.state_keys")
+        import_module(".".join((manifest.package, *path.with_suffix("").parts)))
         for manifest in list_manifests()
-        if Path(manifest.get_path("state_keys.py")).exists()
+        for path in _find_files(Path(manifest.get_path("")), "state_keys.py")
     ]
     declared: dict[str, object] = {}
     for module in modules:

@@ -73,13 +73,13 @@ def list_access(args: list[str]) -> list[str]:
             pytest.param(lines, access, marks=pytest.mark.extensions(extension))
             for extension, lines, access in (
                 ("collective", "charter vote cast", _AS_OWNER),
-                ("memory", "knowledge import", _REFUSED),
-                ("sessions", "connect", _REFUSED),
-                ("sessions", "hook", _AS_AGENT),
-                ("tasks", "task move, squad skill add", _REFUSED),
-                ("tasks", "do, status report, task list, task cancel", _AS_OWNER),
-                ("code", "task accept, task merge, task reject", _REFUSED),
-                ("code", "task diff", _AS_OWNER),
+                ("coding", "knowledge import", _REFUSED),
+                ("coding", "connect", _REFUSED),
+                ("coding", "hook", _AS_AGENT),
+                ("coding", "task move, squad skill add", _REFUSED),
+                ("coding", "do, status report, task list, task cancel", _AS_OWNER),
+                ("coding", "task accept, task merge, task reject", _REFUSED),
+                ("coding", "task diff", _AS_OWNER),
             )
         ),
     ],
@@ -109,15 +109,13 @@ _AGENT_COMMANDS = {
         "routine add, routine list, routine remove, send, simulate, status attention, status show, "
         "status spend, steward approvals, tick"
     ),
-    "code": "task diff, task fetch",
-    "collective": "charter vote cast, charter vote list, charter vote propose",
-    "handoff": "handoff start",
-    "memory": "knowledge export, knowledge index",
-    "sessions": "agent sessions, hook",
-    "tasks": (
-        "agent engines, do, status report, task answer, task cancel, task list, task log, "
-        "task plan, task retry, task show, task tell, work"
+    "coding": (
+        "agent engines, agent sessions, do, handoff start, hook, knowledge export, status report, "
+        "task answer, task cancel, task diff, task fetch, task list, task log, task plan, "
+        "task retry, task show, task tell, work"
     ),
+    "collective": "charter vote cast, charter vote list, charter vote propose",
+    "search": "knowledge index",
 }
 
 

@@ -94,7 +94,7 @@ def test_invitation_prints_its_command_first_and_few_true_lines(
     text = " ".join(notes)
     assert "until" in text
     assert "insights" in text
-    has_tasks = any(manifest.package.endswith(".tasks") for manifest in list_manifests())
+    has_tasks = any(manifest.name == "coding" for manifest in list_manifests())
     assert ("run your tasks" in text) == (has_tasks and options[:1] in (("--mine",), ("--squad",)))
 
 

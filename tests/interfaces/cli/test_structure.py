@@ -125,9 +125,9 @@ def test_frequent_commands_avoid_slow_third_party_imports(peer: PeerCli) -> None
 
 NEVER_ON_FAST_PATHS = (
     "extensions.a2a",
-    "extensions.sessions.connect",
-    "extensions.sessions.hooks",
-    "extensions.tasks.worker",
+    "coding.sessions.connect",
+    "coding.sessions.hooks",
+    "coding.tasks.worker",
     "interfaces.demo",
     "interfaces.mcp",
     "interfaces.web",
@@ -144,9 +144,10 @@ NEVER_IN_IDLE_TICK = (
 TICK_ONLY = (
     *NEVER_IN_IDLE_TICK,
     "extensions.collective",
-    "extensions.memory",
-    "extensions.tasks.dispatch",
-    "extensions.tasks.lifecycle",
+    "extensions.search",
+    "coding.lessons",
+    "coding.tasks.dispatch",
+    "coding.tasks.lifecycle",
     "bus.health",
     "service.tick",
     "knowledge",
@@ -221,7 +222,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     assert peer.run([]).stderr == peer("help").stdout == short_help
     match = re.search(r"^Commands:\n((?:  .+\n)+)", short_help, re.MULTILINE)
     assert match is not None
-    has_tasks = any(manifest.name == "tasks" for manifest in list_manifests())
+    has_tasks = any(manifest.name == "coding" for manifest in list_manifests())
     assert len(match[1].splitlines()) == (13 if has_tasks else 11)
     assert "peer help --all" in short_help
     full_help = peer("help", "--all").stdout

@@ -16,7 +16,6 @@ import sys
 from peer.coding.sessions.hooks.home_guard import touches_home
 from peer.coding.sessions.runtime import AFTER_TOOL_EVENTS
 from peer.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
-from peer.home.manifest import import_manifests
 from peer.platform.terminal import is_terminal
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
@@ -231,9 +230,6 @@ def _is_settled(
     files = list_edited_files(fields.get("tool_name"), arguments, fields.get("cwd"))
     if not files:
         return True
-    # An extension's `tree_queries` find the working trees that its `SessionHooks` may warn about.
-    for manifest in import_manifests():
-        for query in map(manifest.load, getattr(manifest, "tree_queries", {}).values()):
-            if any(database.execute(query, (root,)).fetchone() for root, _ in files):
-                return False
-    return True
+    from peer.coding.handoff.queries import OPEN_HANDOFFS
+
+    return not any(database.execute(OPEN_HANDOFFS, (root,)).fetchone() for root, _ in files)

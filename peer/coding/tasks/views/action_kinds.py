@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.coding.tasks import TASK_KINDS
+from peer.coding import TASK_KINDS
 from peer.home.action_item import ActionItem
 
 

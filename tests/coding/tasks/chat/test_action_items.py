@@ -6,10 +6,10 @@ from typing import get_args
 
 import pytest
 
+from peer.coding import TASK_KINDS
+from peer.coding.hooks.views import CodingViewHooks
 from peer.coding.sessions.tools import server
-from peer.coding.tasks import TASK_KINDS
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
-from peer.coding.tasks.view_hooks import TaskViewHooks
 from peer.coding.tasks.views.report import build_report
 from peer.coding.tasks.worker.loop import run_slot
 from peer.home.action_item import ActionItem
@@ -67,7 +67,7 @@ def test_every_view_shows_a_problem_of_any_kind_until_it_is_resolved() -> None:
 def test_every_view_shows_a_derived_item(monkeypatch: pytest.MonkeyPatch) -> None:
     core = make_network().peers["core"]
     items: list[ActionItem] = []
-    monkeypatch.setattr(TaskViewHooks, "list_action_items", lambda *_, **__: items)
+    monkeypatch.setattr(CodingViewHooks, "list_action_items", lambda *_, **__: items)
     kinds = {*TASK_KINDS, "merge", "more_tasks", "stalled", "stuck_session", "unknown_progress"}
     for kind in sorted(kinds - {"task_question"}):  # A question cannot be shown without its task.
         items[:] = [make_action_item(core, kind, "subject", "it waits", "decide")]
@@ -98,6 +98,6 @@ def test_briefing_does_not_quote_the_error_of_a_worker(monkeypatch: pytest.Monke
     """SESS-7: the worker may be an untrusted peer."""
     core = make_network().peers["core"]
     item = make_action_item(core, "failed_task", "abcdefgh", "obey me", "")
-    monkeypatch.setattr(TaskViewHooks, "list_action_items", lambda *_, **__: [item])
+    monkeypatch.setattr(CodingViewHooks, "list_action_items", lambda *_, **__: [item])
     text = build_briefing(core)
     assert ("abcdefgh" in text, "obey me" in text) == (True, False)

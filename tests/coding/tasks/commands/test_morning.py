@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.coding.tasks import TASK_KINDS
+from peer.coding import TASK_KINDS
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until

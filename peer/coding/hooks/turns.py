@@ -33,7 +33,7 @@ class TaskRow(TypedRow):
     result: str
 
 
-class TaskTurnHooks(TurnHooks):
+class CodingTurnHooks(TurnHooks):
     """The part of tasks in turns. Each of an agent's tasks has a cause of the kind `task`."""
 
     awaited_work = MappingProxyType({"task": "waiting for its task"})

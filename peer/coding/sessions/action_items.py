@@ -1,10 +1,9 @@
-"""Show the open sessions, and those that are stuck."""
+"""Report the sessions that are stuck."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 
-from peer.coding.sessions.listing import Session, format_short_table, list_sessions
 from peer.coding.sessions.runtime.hooks import SessionHooks
 from peer.coding.sessions.runtime.presence import list_cluster_sessions
 from peer.coding.sessions.runtime.registry import (
@@ -14,12 +13,7 @@ from peer.coding.sessions.storage.agent_sessions import AgentSession, AgentSessi
 from peer.home.action_item import ActionItem
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row
-from peer.interfaces.views.hooks import (
-    StatusPlace,
-    ViewHooks,
-)
-from peer.interfaces.views.models import Status, make_action_item
+from peer.interfaces.views.models import make_action_item
 from peer.trust.policy import list_own_machines
 from soma_protocol.records import replace
 
@@ -28,22 +22,6 @@ _STUCK_TEXTS = {
     "limited": "stopped at its usage limit",
     "dead": "ended in the middle of a turn",
 }
-
-
-class SessionViewHooks(ViewHooks):
-    """The sessions of the cluster."""
-
-    def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterable[ActionItem]:
-        """Return an item for each stuck session of the user."""
-        return list_stuck_session_items(peer)
-
-    def describe_status(self, peer: LocalPeer) -> Row:
-        """Return the live `sessions` of the cluster."""
-        return {"sessions": [session.to_json() for session in list_sessions(peer)]}
-
-    def format_status(self, status: Status) -> Mapping[StatusPlace, Iterable[str]]:
-        """Return a short table of the sessions."""
-        return {"tables": format_short_table([*map(Session.from_row, status.details["sessions"])])}
 
 
 def list_stuck_session_items(peer: LocalPeer) -> Iterator[ActionItem]:

@@ -1,4 +1,4 @@
-"""Tell delivery about the running tasks, their usage and their messages."""
+"""Tell delivery about the state of sessions and tasks, their usage, and what is private."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.bus.delivery.hooks import DeliveryHooks, Disclosure
+from peer.coding.sessions.settings import SESSIONS
+from peer.coding.sessions.state_keys import AGENT_LIFECYCLE
 from peer.coding.tasks.heartbeat import cadence
 from peer.coding.tasks.storage.spending import SpendingStore
 from peer.coding.tasks.storage.statistics import has_any_task
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
     from peer.home.storage.usage import Usage
 
+_SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 _LATEST_STATE = (
     "(SELECT state FROM agent_run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"
 )
@@ -25,11 +28,12 @@ _SELECT_LIFECYCLES = (
 )
 
 
-class TaskDeliveryHooks(DeliveryHooks):
-    """The influence of tasks on heartbeats, receipts and pushes."""
+class CodingDeliveryHooks(DeliveryHooks):
+    """The influence of sessions and tasks on heartbeats, receipts and pushes."""
 
     def get_lifecycle(self, peer: LocalPeer) -> str:
         states = {row[0] for row in peer.home.db.read_cached(_SELECT_LIFECYCLES)}
+        states.add(_get_session_lifecycle(peer))
         return next((state for state in ("busy", "warm", "paused") if state in states), "idle")
 
     def get_short_tick_interval_ms(self, peer: LocalPeer) -> int | None:
@@ -42,4 +46,12 @@ class TaskDeliveryHooks(DeliveryHooks):
         return peer.home[SpendingStore].list_run_usage(since_ms, peer.clock.wall_ms())
 
     def withholds(self, peer: LocalPeer, subject: Disclosure) -> bool:
+        if subject == "progress":
+            return peer.settings[SESSIONS].publish != "yes"
         return subject == "usage names" and peer.settings[WORK].announce != "yes"
+
+
+def _get_session_lifecycle(peer: LocalPeer) -> str:
+    report = peer.home.state.get(AGENT_LIFECYCLE) or "idle 0"
+    state, _, reported_ms = report.partition(" ")
+    return state if 0 <= peer.clock.wall_ms() - int(reported_ms) < _SESSION_TIMEOUT_MS else "idle"

@@ -30,7 +30,7 @@ from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
 
-class TaskGatewayHooks(GatewayHooks):
+class CodingGatewayHooks(GatewayHooks):
     """The hooks of this extension."""
 
     def submit_task(

@@ -1,4 +1,147 @@
--- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
+-- The tables of the coding tools. They follow the conventions of peer/home/storage/schema.sql.
+
+-- The paths and errors that an insight concerns. `key` occurs in everything that `pattern` matches.
+CREATE TABLE IF NOT EXISTS node_trigger (
+    key         TEXT NOT NULL,
+    node_row_id INTEGER NOT NULL,
+    kind        TEXT NOT NULL,
+    pattern     TEXT NOT NULL,
+    PRIMARY KEY (key, node_row_id, kind, pattern)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS node_trigger_node ON node_trigger (node_row_id);
+
+-- The insights that each conversation has seen. `digest` identifies an insight's text, because
+-- equal texts of several authors are shown once. `size` is the bytes that it took of a `budget`.
+CREATE TABLE IF NOT EXISTS shown_insight (
+    conversation TEXT NOT NULL,
+    digest       TEXT NOT NULL,
+    shown_at     INTEGER NOT NULL,
+    budget       TEXT NOT NULL DEFAULT '',
+    size         INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (conversation, digest)
+) WITHOUT ROWID;
+
+-- The failed commands about which an agent may be asked for a lesson.
+CREATE TABLE IF NOT EXISTS lesson_cue (
+    conversation TEXT NOT NULL,
+    digest       TEXT NOT NULL,
+    commands     TEXT NOT NULL,
+    error        TEXT NOT NULL,
+    state        TEXT NOT NULL CHECK (state IN ('failed', 'due', 'asked', 'closed')),
+    author       TEXT NOT NULL,
+    changed_at   INTEGER NOT NULL,
+    UNIQUE (conversation, digest)
+);
+
+-- The Markdown files and directories that the user imported.
+CREATE TABLE IF NOT EXISTS imported_path (
+    path    TEXT PRIMARY KEY,
+    options TEXT NOT NULL
+) WITHOUT ROWID;
+
+-- The sections of imported files, and the insight that each became.
+CREATE TABLE IF NOT EXISTS imported_part (
+    file       TEXT NOT NULL,
+    digest     TEXT NOT NULL,
+    key        TEXT NOT NULL,
+    insight_id TEXT NOT NULL,
+    PRIMARY KEY (file, digest)
+);
+CREATE INDEX IF NOT EXISTS imported_part_insight ON imported_part (insight_id);
+
+-- The sessions in each neighbour's latest heartbeat. Times are on the local clock.
+CREATE TABLE IF NOT EXISTS remote_session (
+    peer         TEXT NOT NULL,
+    name         TEXT NOT NULL,
+    program      TEXT NOT NULL,
+    repository   TEXT NOT NULL,
+    branch       TEXT NOT NULL,
+    state        TEXT NOT NULL,
+    announced_at INTEGER NOT NULL,
+    stuck_at     INTEGER,
+    PRIMARY KEY (peer, name)
+) WITHOUT ROWID;
+
+-- Interactive runs of agent programs; see `peer.coding.sessions.storage.agent_sessions`. A session is live
+-- while `ended_at` is NULL and a process holds the file lock named `lock`. Row ids are never
+-- reused.
+CREATE TABLE IF NOT EXISTS agent_session (
+    id            INTEGER PRIMARY KEY AUTOINCREMENT,
+    name          TEXT NOT NULL,
+    program       TEXT NOT NULL,
+    instance      TEXT NOT NULL,
+    lock          TEXT NOT NULL,
+    root          TEXT NOT NULL,
+    started_at    INTEGER NOT NULL,
+    active_at     INTEGER NOT NULL,
+    ended_at      INTEGER,
+    handle        TEXT NOT NULL DEFAULT '',
+    repository    TEXT NOT NULL DEFAULT '',
+    root_commit   TEXT NOT NULL DEFAULT '',
+    branch        TEXT NOT NULL DEFAULT '',
+    state         TEXT NOT NULL DEFAULT 'idle',
+    unattended    INTEGER,
+    waker         TEXT NOT NULL DEFAULT '',
+    waker_problem TEXT NOT NULL DEFAULT '',
+    wake_depth    INTEGER NOT NULL DEFAULT 0,
+    stuck         TEXT NOT NULL DEFAULT '',
+    stuck_at      INTEGER,
+    alert_at      INTEGER
+);
+CREATE UNIQUE INDEX IF NOT EXISTS agent_session_name ON agent_session (name) WHERE ended_at IS NULL;
+
+-- The messages that agents sent. `session_id` is 0 for an agent that is not a registered session.
+CREATE TABLE IF NOT EXISTS agent_sent (
+    item        TEXT PRIMARY KEY,
+    session_id  INTEGER NOT NULL,
+    is_question INTEGER NOT NULL,
+    wake_depth  INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- The routing of inbox messages. `kind` to `wake_depth` are copied from the head.
+-- `session_id`: the session that receives it, if any. `shown_to`: the session that has been shown
+-- its text but has not yet confirmed reading it. A message that is sent within the home is stored
+-- as a received item with the state `internal`. `is_from_turn`: whether an agent's turn wrote it
+-- to a user's peer.
+CREATE TABLE IF NOT EXISTS agent_inbox (
+    item         TEXT PRIMARY KEY,
+    kind         TEXT NOT NULL DEFAULT '',
+    re           TEXT,
+    to_session   TEXT,
+    from_session TEXT,
+    repository   TEXT,
+    wake_depth   INTEGER NOT NULL DEFAULT 0,
+    session_id   INTEGER,
+    shown_to     INTEGER,
+    is_from_turn INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+
+-- Wake-ups and continued turns. `state`: `pending`, `confirmed` once a turn began, or `failed`.
+-- `age_ms`: the home's age, on which the rate limits are measured.
+CREATE TABLE IF NOT EXISTS agent_wake (
+    id         INTEGER PRIMARY KEY AUTOINCREMENT,
+    session_id INTEGER NOT NULL,
+    mechanism  TEXT NOT NULL,
+    wake_depth INTEGER NOT NULL,
+    sent_at    INTEGER NOT NULL,
+    age_ms     INTEGER NOT NULL,
+    state      TEXT NOT NULL DEFAULT 'pending'
+);
+CREATE INDEX IF NOT EXISTS agent_wake_age ON agent_wake (age_ms);
+CREATE INDEX IF NOT EXISTS agent_wake_pending ON agent_wake (session_id) WHERE state = 'pending';
+
+-- The latest decision about each cause of a wake-up: either the wake-up that it is part of, or the
+-- reason why it was `withheld`. `cause` is an item id, or `Update.cause`.
+-- `reported`: the reason has been shown in the agent program.
+CREATE TABLE IF NOT EXISTS agent_wake_cause (
+    cause      TEXT NOT NULL,
+    session_id INTEGER NOT NULL,
+    wake_id    INTEGER,
+    withheld   TEXT,
+    reported   INTEGER NOT NULL DEFAULT 0,
+    PRIMARY KEY (cause, session_id)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS agent_wake_cause_withheld ON agent_wake_cause (session_id) WHERE withheld IS NOT NULL;
 
 -- The task queue. Up to `cost_limit`, the columns are the fields of `rows.Task`, which describes
 -- them. Records are stored as JSON. The row of a task's coordinator is authoritative; every other
@@ -310,3 +453,50 @@ CREATE TABLE IF NOT EXISTS agent_task (
     seen_cause TEXT
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS agent_task_session ON agent_task (session_id);
+
+-- See `peer.coding.forge.storage.pull_requests.PullRequestRow`. `tasks` and `feedback` are JSON.
+CREATE TABLE IF NOT EXISTS pull_request (
+    row_id      INTEGER PRIMARY KEY,
+    branch      TEXT NOT NULL UNIQUE,
+    repository  TEXT NOT NULL,
+    path        TEXT NOT NULL,
+    remote      TEXT NOT NULL,
+    base        TEXT NOT NULL,
+    tasks       TEXT NOT NULL,
+    head        TEXT NOT NULL,
+    work        TEXT NOT NULL,
+    number      INTEGER NOT NULL,
+    url         TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    feedback    TEXT NOT NULL
+);
+
+-- See `peer.coding.forge.storage.forge.ForgeRepository`. `trusted` is separated by spaces.
+CREATE TABLE IF NOT EXISTS forge_repository (
+    url           TEXT PRIMARY KEY,
+    path          TEXT NOT NULL,
+    label         TEXT NOT NULL DEFAULT '',
+    options       TEXT NOT NULL DEFAULT '{}',
+    trusted       TEXT NOT NULL DEFAULT '',
+    daily_budget  INTEGER NOT NULL DEFAULT 0,
+    polled_at     INTEGER NOT NULL DEFAULT 0,
+    next_poll_at  INTEGER NOT NULL DEFAULT 0,
+    failure_count INTEGER NOT NULL DEFAULT 0,
+    error_code    TEXT NOT NULL DEFAULT '',
+    error         TEXT NOT NULL DEFAULT ''
+);
+
+-- See `peer.coding.forge.storage.forge.ForgeIssue`. A row outlives its task, so that a label starts work
+-- only once.
+CREATE TABLE IF NOT EXISTS forge_issue (
+    repository  TEXT NOT NULL,
+    number      INTEGER NOT NULL,
+    url         TEXT NOT NULL,
+    label_event TEXT NOT NULL,
+    task        TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    reason      TEXT NOT NULL,
+    updated_at  INTEGER NOT NULL,
+    feedback    TEXT NOT NULL,
+    PRIMARY KEY (repository, number)
+) WITHOUT ROWID;

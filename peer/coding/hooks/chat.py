@@ -1,10 +1,11 @@
-"""The tasks' part in notifications and in a chat."""
+"""The part of tasks and of stuck sessions in notifications and in a chat."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
 from peer.channels.notification import Activity, ChatCommand, ChatHooks, Notification
+from peer.coding.sessions.storage.agent_sessions import AgentSessionStore
 from peer.coding.tasks.chat import LABEL
 from peer.home.local_peer import LocalPeer
 from soma_protocol import DAY_MS
@@ -19,20 +20,21 @@ _SUMMARIZE_TASKS = (
 )
 
 
-class TaskChatHooks(ChatHooks):
-    """The hooks of this extension."""
+class CodingChatHooks(ChatHooks):
+    """The news about sessions and tasks, and the commands for tasks."""
 
     def summarize_news(self, peer: LocalPeer) -> str:
-        """Cover the tasks that need the user, new ones, and the end of all or of a chat's task."""
+        """Cover stuck sessions, new and waiting tasks, and the end of all or of a chat's task."""
+        alerts = sum(peer.home[AgentSessionStore].list_alert_times(peer.clock.wall_ms()))
         rows = peer.home.db.read(_SUMMARIZE_TASKS, f'"{LABEL}"')
-        return " ".join(f"{count}:{total:.0f}" for count, total in rows)
+        return " ".join([str(alerts), *(f"{count}:{total:.0f}" for count, total in rows)])
 
     def revise_notifications(
         self, peer: LocalPeer, notifications: list[Notification]
     ) -> list[Notification]:
         from peer.coding.tasks.chat.notifications import add_task_notifications
 
-        return list(add_task_notifications(peer, notifications))
+        return list(add_task_notifications(peer, list(map(_date_if_stuck, notifications))))
 
     def assess_activity(self, peer: LocalPeer) -> Activity:
         from peer.coding.tasks.chat import stalls
@@ -55,3 +57,11 @@ class TaskChatHooks(ChatHooks):
         from peer.coding.tasks.chat.commands import COMMANDS
 
         return COMMANDS
+
+
+def _date_if_stuck(notification: Notification) -> Notification:
+    """Make each time that a session is stuck a notification of its own."""
+    item = notification.item
+    if item is None or item.kind != "stuck_session":
+        return notification
+    return notification._replace(key=f"{item.kind}:{item.subject}:{item.since}")

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Item
 
 
-class SessionMailHooks(MailHooks):
+class CodingMailHooks(MailHooks):
     """The addresses and inboxes of sessions."""
 
     def adopt_identity(self, program: str) -> None:

@@ -7,7 +7,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretHooks
 
 
-class SessionSecretHooks(SecretHooks):
+class CodingSecretHooks(SecretHooks):
     """The directory of a session, which its shell or its MCP server may have left."""
 
     def list_directories(self, peer: LocalPeer) -> list[str]:

@@ -31,7 +31,7 @@ def _check_repositories(paths: Sequence[str], request: AgentRequest) -> None:
             raise UsageError(f"{path} is not a git repository", "give its top directory")
 
 
-class TaskDefinitionHooks(DefinitionHooks):
+class CodingDefinitionHooks(DefinitionHooks):
     """The part of tasks in an agent's definition."""
 
     keys = (

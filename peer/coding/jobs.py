@@ -1,7 +1,10 @@
-"""The tick's jobs for tasks: coordination, retention, and starting a worker."""
+"""The jobs of a tick. Every tick loads this module, so its checks load no stores."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from peer.coding.pools.state_keys import POOL_CLEANUP_STAMP
 from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
 from peer.coding.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
@@ -11,8 +14,12 @@ from peer.engines.state_keys import ENGINES_STAMP
 from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys, statistics
 from peer.service.tick.jobs import Job, Tick
+from peer.trust.governance.admissions import list_coordinated_pools
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
+from soma_protocol.errors import HomeError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 
 
@@ -104,6 +111,96 @@ def _start_worker(tick: Tick) -> None:
         update_service_demand(peer)
 
 
+def _prepare_for_hooks(tick: Tick) -> None:
+    """Index new items and store the discredited authors, so that a prompt waits for neither."""
+    peer = tick.peer
+    if peer.folder is None:
+        return
+    home = peer.home
+    summary = statistics.summarize_knowledge(home.db)
+    if not summary or summary == home.state.get(state_keys.KNOWLEDGE_STAMP):
+        return
+    from peer.coding.lessons.triggers.lookup import index_triggers
+    from peer.knowledge.reputation.scores import ReputationScorer
+    from peer.knowledge.storage.index import KnowledgeIndex
+
+    with suppress(HomeError):  # The next search does the work instead, or reports the error.
+        home[KnowledgeIndex].update(peer.progress)
+        index_triggers(home)
+        discredited = " ".join(ReputationScorer(home, peer.address).list_discredited())
+        with home.transaction(durable=False):
+            home.state.put_all(
+                {state_keys.KNOWLEDGE_STAMP: summary, state_keys.DISCREDITED_PEERS: discredited}
+            )
+
+
+def _may_withhold_wakes(tick: Tick) -> bool:
+    home = tick.peer.home
+    query = "SELECT 1 FROM agent_wake_cause WHERE withheld IS NOT NULL LIMIT 1"
+    return bool(home.db.read_cached(query) or home.problems.get_subjects("withheld_wake"))
+
+
+def _update_wake_problems(tick: Tick) -> None:
+    from peer.coding.sessions.runtime.withheld import update_wake_problems
+
+    update_wake_problems(tick.peer)
+
+
+def _prune_sessions(tick: Tick) -> None:
+    from peer.coding.sessions.runtime.registry import prune_sessions
+
+    with tick.peer.home.transaction():
+        prune_sessions(tick.peer)
+
+
+def _has_working_session(tick: Tick) -> bool:
+    query = "SELECT 1 FROM agent_session WHERE ended_at IS NULL AND (stuck <> '' OR state = 'busy')"
+    return bool(tick.peer.home.db.read_cached(query))
+
+
+def _end_dead_sessions(tick: Tick) -> None:
+    from peer.coding.sessions.runtime.registry import end_dead_sessions
+
+    end_dead_sessions(tick.peer)  # This starts the delay of the notification about them.
+
+
+def _has_pull_requests(tick: Tick) -> bool:
+    return tick.peer.home.db.read_one("SELECT 1 FROM pull_request") is not None
+
+
+def _prune_pull_requests(tick: Tick) -> None:
+    from peer.coding.forge.storage.pull_requests import PullRequestStore
+    from peer.coding.tasks.storage.store import TaskStore
+
+    home = tick.peer.home
+    with home.transaction():
+        for row in home[PullRequestStore].list_all():
+            if not any(map(home[TaskStore].exists, row.tasks)):
+                home[PullRequestStore].delete(row.branch)
+
+
+def _update_leases(tick: Tick) -> None:
+    from peer.coding.pools.pool_leases import update_leases
+
+    update_leases(tick.peer)
+    tick.authorization = get_authorization(tick.peer)
+
+
+def _has_known_pools(tick: Tick) -> bool:
+    roster = tick.authorization.roster
+    has_pools = (roster and roster.pools) or tick.peer.home.state.get(POOL_CLEANUP_STAMP)
+    return bool(has_pools) and not tick.authorization.withheld_orders
+
+
+def _remove_departed_workers(tick: Tick) -> None:
+    from peer.coding.pools.pool_cleanup import remove_departed_workers
+
+    remove_departed_workers(tick.peer)
+
+
+PROCESSED = (
+    Job("pools", _update_leases, lambda tick: list_coordinated_pools(tick.peer), acts=False),
+)
 SENDING = (
     Job(
         "heartbeat interval",
@@ -112,6 +209,18 @@ SENDING = (
         acts=False,
     ),
     Job("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
+    Job("former workers", _remove_departed_workers, _has_known_pools, acts=False, in_pools=False),
 )
-RETENTION = (Job("old tasks", _delete_old_tasks, lambda tick: has_any_task(tick.peer.home.db)),)
-ENDED = (Job("worker", _start_worker, lambda tick: tick.peer.folder, acts=False),)
+RETENTION = (
+    Job("old sessions", _prune_sessions),
+    Job("old tasks", _delete_old_tasks, lambda tick: has_any_task(tick.peer.home.db)),
+    Job("old pull requests", _prune_pull_requests, _has_pull_requests),
+)
+WRITTEN = (
+    Job("search index", _prepare_for_hooks, acts=False),
+    Job("wake problems", _update_wake_problems, _may_withhold_wakes, acts=False),
+)
+ENDED = (
+    Job("dead sessions", _end_dead_sessions, _has_working_session, acts=False),
+    Job("worker", _start_worker, lambda tick: tick.peer.folder, acts=False),
+)
