@@ -48,7 +48,7 @@ def turn(turn):
     elif "propose" in texts:
         turn.propose("AGENTS.md", "Be brief.")
     elif "delegate" in texts:
-        from peer.coding.tasks.turns.tasks import add_task
+        from peer.extensions.tasks.turns.tasks import add_task
         add_task(turn.peer.local, "Count the valves.", risky=True)
     elif "poison" in texts:
         os.kill(os.getppid(), signal.SIGKILL)

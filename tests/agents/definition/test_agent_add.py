@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.agents.definition import engine_keys as definition
+from peer.agents.definition import engine_options
 from peer.engines.sandbox.probe import SandboxProblem
 from peer.home.storage import state_keys
 from tests.support import homes
@@ -81,7 +82,7 @@ def file(laptop: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(definition, "find_sandbox_problem", lambda host: None)
     monkeypatch.setattr(definition, "check_engines", lambda host, engines: None)
     monkeypatch.setattr(definition, "list_login_warnings", lambda host, config: ())
-    monkeypatch.setattr(definition, "choose_default_engine", lambda host: "claude")
+    monkeypatch.setattr(engine_options, "choose_default_engine", lambda host: "claude")
     laptop(*ADD, "clerk", "the team/clerk", "--yes")
     return laptop.base / "the team/clerk/agent.toml"
 
@@ -94,7 +95,7 @@ def test_default_engine_is_not_written_and_stays_until_another_is_named(
         return list(laptop(*ADD, "clerk", *options, "--yes", "--json").json["engines"])
 
     assert tomllib.loads(file.read_text()) == {}
-    monkeypatch.setattr(definition, "choose_default_engine", lambda host: "codex")
+    monkeypatch.setattr(engine_options, "choose_default_engine", lambda host: "codex")
     assert apply("--budget", "2") == ["claude"]
     file.write_text('engine = "claude:sonnet"\n')
     assert apply() == ["claude:sonnet"]

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from peer.agents.connections.mcp_client.transport import McpTransport
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.transport import Call, Transport
 from peer.agents.definition.config import load_agent_config
 from peer.agents.hosting import open_agent, plan_agent, store_agent
-from peer.home.extension_points import ExtensionPoint
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from tests.support.peer_cli import PeerCli
@@ -36,9 +36,7 @@ def open_transport(
             for key, value in secrets.items():
                 save_secret(agent, key, value)
             [connection] = load_agent_config(agent.home).connections
-            create = ExtensionPoint[type]("transports").load("mcp")
-            assert create is not None
-            with closing(create(agent, host, connection)) as transport:
+            with closing(McpTransport(agent, host, connection)) as transport:
                 yield transport
 
 
