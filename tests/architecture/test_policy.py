@@ -56,7 +56,7 @@ def texts(root: Path) -> dict[str, str]:
     package = root / "peer"
     names = {path.relative_to(package).with_suffix(""): path for path in package.rglob("*.py")}
     return {
-        name.as_posix().removeprefix("extensions/"): path.read_text(encoding="utf-8")
+        re.sub("^(coding|extensions)/", "", name.as_posix()): path.read_text(encoding="utf-8")
         for name, path in names.items()
         if name.as_posix() != POLICY
     }
