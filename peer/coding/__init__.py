@@ -39,13 +39,6 @@ class Extension(Manifest):
         "StorageHooks": "hooks.storage:CodingStorageHooks",
         "TurnHooks": "hooks.turns:CodingTurnHooks",
         "ViewHooks": "hooks.views:CodingViewHooks",
-        "AttemptHooks": "delegation.attempt_hooks:DelegationAttemptHooks"
-        " code.attempt_hooks:CodeAttemptHooks handoff.attempt_hooks:HandoffAttemptHooks",
-        "MergeHooks": "forge.merge_hooks:ForgeMergeHooks handoff.merge_hooks:HandoffMergeHooks",
-        "ResultHooks": "code.result_hooks:CodeResultHooks",
-        "SessionHooks": "delegation.session_hooks:DelegationSessionHooks"
-        " handoff.session_hooks:HandoffSessionHooks",
-        "TaskHooks": "forge.task_hooks:ForgeTaskHooks pools.task_hooks:PoolTaskHooks",
     }
     jobs = {
         "processed": "jobs:PROCESSED",
@@ -127,12 +120,9 @@ class Extension(Manifest):
     fast_commands = {"hook": "sessions.hooks.fast_entry:try_fast_hook"}
     options = {
         "agent add": "tasks.turns.command_options:options",
-        "do": "forge.options:do_options",
         "member invite": "pools.invite_options:options",
         "run": "pools.run_options:options",
         "setup": "sessions.setup_step:options",
-        "task merge": "forge.options:merge_options",
-        "task plan": "forge.options:plan_options",
     }
     tools = {
         "session": "tools:add_session_tools",

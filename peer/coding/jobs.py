@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from peer.coding.forge.schedule import is_poll_due
 from peer.coding.pools.state_keys import POOL_CLEANUP_STAMP
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
 from peer.coding.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.coding.tasks.storage.worker_files import list_open_workspaces
 from peer.engines.settings import WORK
 from peer.engines.state_keys import ENGINES_STAMP
 from peer.home.agent_facts import is_agent_home
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.service.tick.jobs import Job, Tick
@@ -100,7 +99,7 @@ def _start_worker(tick: Tick) -> None:
         or any(peer.home.state.list_suffixes(UNREPORTED_WORK))
         or any(peer.home.state.list_suffixes(LATE_REPORT))
         or list_open_workspaces(peer)
-        or any(hooks.needs_worker(peer) for hooks in list_hooks(TaskHooks))
+        or is_poll_due(peer)
     ):
         from peer.coding.tasks.dispatch.launcher import start_worker
 

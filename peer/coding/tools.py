@@ -7,15 +7,15 @@ from peer.interfaces.mcp.toolbox import Toolbox
 
 def add_session_tools(toolbox: Toolbox) -> None:
     """Add the tools of an interactive session."""
-    from peer.coding.code import tools as code_tools
-    from peer.coding.delegation.tools import team_tools
-    from peer.coding.handoff import tools as handoff_tools
+    from peer.coding.delegation.tools import outcomes, team_tools
+    from peer.coding.delegation.tools.task_access import TaskAccess
+    from peer.coding.handoff.tools import HandoffTool
     from peer.coding.sessions.tools import server
 
+    outcomes.add_tools(toolbox)
     server.add_tools(toolbox)
     team_tools.add_tools(toolbox)
-    code_tools.add_tools(toolbox)
-    handoff_tools.add_tools(toolbox)
+    toolbox.add(HandoffTool(toolbox[TaskAccess]).hand_off)
 
 
 def add_task_tools(toolbox: Toolbox) -> None:

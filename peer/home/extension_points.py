@@ -45,8 +45,7 @@ class ExtensionPoint(Generic[T]):
     def _iter_references(self) -> Iterator[tuple[Manifest, str, str]]:
         for manifest in list_manifests():
             for name, reference in getattr(manifest, self._attribute, {}).items():
-                for each in reference.split():
-                    yield manifest, name, each
+                yield manifest, name, reference
 
 
 _HOOKS = ExtensionPoint[type]("hooks")

@@ -1,31 +1,21 @@
-"""Quote a task's outcome in the notice that wakes its session."""
+"""Format a task's outcome for the notice that wakes its session."""
 
 from __future__ import annotations
 
 from click import unstyle
 
-from peer.coding.sessions.runtime.notices import MAX_QUOTED_CHARS, escape_own_text
 from peer.coding.tasks.formatting.tasks import format_task_outcome
 from peer.coding.tasks.policy.provenance import may_show_task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.task_details import get_task_details
 from peer.coding.tasks.views.tasks import summarize_task
 from peer.home.local_peer import LocalPeer
-from peer.home.untrusted import quote_untrusted
-from peer.interfaces.formatting.output import MARGIN
 
 
-def quote_task_outcome(peer: LocalPeer, task_id: str) -> list[str]:
+def format_outcome(peer: LocalPeer, task_id: str, max_chars: int) -> list[str]:
     """Return the lines of an outcome, or none for a hidden task or for a handoff."""
     task = peer.home[TaskStore].get(task_id)
     if task.origin.is_handoff or peer.folder is None or not may_show_task(peer, task):
         return []
     summary = summarize_task(peer, task, get_task_details(peer, task))
-    # An outcome that is cut at this length is still too long for the notice.
-    lines = map(unstyle, format_task_outcome(summary, 0, MAX_QUOTED_CHARS))
-    return [
-        quote_untrusted(line.removeprefix(MARGIN))
-        if line.startswith(MARGIN)
-        else escape_own_text(line)
-        for line in lines
-    ]
+    return list(map(unstyle, format_task_outcome(summary, 0, max_chars)))

@@ -1,37 +1,18 @@
-"""The `hand_off` tool of a session, and the outcome of a handoff that was taken back."""
+"""The `hand_off` tool of a session."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.coding.delegation.tools.outcomes import OutcomeFormatter
 from peer.coding.delegation.tools.task_access import TaskAccess
 from peer.coding.delegation.tools.team_tools import format_state
 from peer.coding.handoff.actions import submit_prepared_handoff
 from peer.coding.handoff.prepare import prepare_handoff
-from peer.coding.handoff.returned_turns import format_returned_turns
-from peer.coding.sessions.tools.mail_tools import MAX_PART_CHARS
 from peer.coding.tasks.progress.start import assess_start
 from peer.coding.tasks.storage.options import TaskOptions
-from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.views.models import TaskSummary
 from peer.home.untrusted import quote_untrusted
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import sanitize_line
-from peer.interfaces.mcp.toolbox import Toolbox
-
-
-def add_tools(toolbox: Toolbox) -> None:
-    """Add `hand_off`, and show the turns of a returned handoff as its outcome."""
-    toolbox.add(HandoffTool(toolbox[TaskAccess]).hand_off)
-    toolbox[OutcomeFormatter].overrides.append(_format_return)
-
-
-def _format_return(peer: Peer, task: TaskSummary, start: int) -> list[str] | None:
-    if task.handoff != "taken_back":
-        return None
-    stored = peer.home[TaskStore].get(task.id)
-    return format_returned_turns(peer.local, stored, start, MAX_PART_CHARS)
 
 
 class HandoffTool:

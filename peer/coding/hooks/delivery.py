@@ -48,7 +48,7 @@ class CodingDeliveryHooks(DeliveryHooks):
     def withholds(self, peer: LocalPeer, subject: Disclosure) -> bool:
         if subject == "progress":
             return peer.settings[SESSIONS].publish != "yes"
-        return subject == "usage names" and peer.settings[WORK].announce != "yes"
+        return peer.settings[WORK].announce != "yes"
 
 
 def _get_session_lifecycle(peer: LocalPeer) -> str:

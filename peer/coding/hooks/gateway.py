@@ -31,7 +31,7 @@ from soma_protocol.errors import UsageError
 
 
 class CodingGatewayHooks(GatewayHooks):
-    """The hooks of this extension."""
+    """The tasks that a gateway submits for its client."""
 
     def submit_task(
         self, peer: LocalPeer, member: str, text: str, key: str, earlier_ids: Sequence[str]

@@ -6,13 +6,11 @@ import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from peer.coding.forge.schedule import list_poll_times
+from peer.coding.forge.schedule import is_watching, list_poll_times
 from peer.coding.sessions.action_items import list_stuck_session_items
 from peer.coding.sessions.listing import Session, format_short_table, list_sessions
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.task_paths import get_skills_dir
 from peer.home.action_item import ActionItem
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.sections import Section
 from peer.home.text import Row
@@ -59,14 +57,10 @@ class CodingViewHooks(ViewHooks):
 
     def refresh(self, peer: LocalPeer) -> None:
         """Make the merge state and the `peer/` branches follow git. Cheap if no ref has moved."""
-        if not peer.home.db.read_cached("SELECT 1 FROM merge_queue LIMIT 1"):
-            return
-        from peer.coding.code.merging.stamps import has_stale_queue
+        if peer.home.db.read_cached("SELECT 1 FROM merge_queue LIMIT 1"):
+            from peer.coding.code.results import refresh_results
 
-        if has_stale_queue(peer):
-            from peer.coding.code.merging.refresh import refresh_queues
-
-            refresh_queues(peer)
+            refresh_results(peer)
 
     def list_action_items(self, peer: LocalPeer, *, summarize: bool) -> Iterator[ActionItem]:
         """Yield the stuck sessions, the tasks and results that wait, and the stopped polls."""
@@ -158,8 +152,7 @@ def _describe_tasks(peer: LocalPeer) -> Row:
         machines; `start_summary` explains that, or is None without pending work.
         `recent_tasks` has the outcomes, tokens and dollars of the last day.
     """
-    has_duty = any(hooks.describe_duty(peer) for hooks in list_hooks(TaskHooks))
-    if not (has_duty or _has_tasks(peer)):
+    if not (is_watching(peer.home.db) or _has_tasks(peer)):
         counts = dict.fromkeys(_DAILY_COUNTS, 0)
         return {
             "tasks": {},

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from peer.coding.lessons.selection.selector import select_insights
 from peer.coding.lessons.selection.situation import Situation
-from peer.coding.tasks.lifecycle.context_files import TEAM_CONVENTIONS, TEAM_INSIGHTS
+from peer.coding.tasks.lifecycle.context_files import (
+    TEAM_CHARTER,
+    TEAM_CONVENTIONS,
+    TEAM_INSIGHTS,
+    format_charter,
+)
+from peer.coding.tasks.lifecycle.methods import uses_agent
 from peer.coding.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.coding.tasks.repository.repositories import identify_task_repository
 from peer.coding.tasks.storage.rows import Task
@@ -13,6 +19,16 @@ from peer.knowledge.insights.relevance import build_scope
 from soma_protocol.records import replace
 
 _MAX_BYTES = 14_000
+
+
+def collect_pool_context(peer: LocalPeer, task: Task, *, may_embed: bool) -> dict[str, str]:
+    """Return the insights, goals and values by context file name, if an agent runs the task."""
+    if not uses_agent(peer, task.method):
+        return {}
+    texts = select_pool_insights(peer, task, may_embed=may_embed)
+    if charter := format_charter(peer, task):
+        texts[TEAM_CHARTER] = charter
+    return texts
 
 
 def select_pool_insights(peer: LocalPeer, task: Task, *, may_embed: bool) -> dict[str, str]:

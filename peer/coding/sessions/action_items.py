@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.coding.sessions.runtime.hooks import SessionHooks
 from peer.coding.sessions.runtime.presence import list_cluster_sessions
 from peer.coding.sessions.runtime.registry import (
     list_unrecorded_deaths,
 )
 from peer.coding.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.home.action_item import ActionItem
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.models import make_action_item
 from peer.trust.policy import list_own_machines
@@ -57,14 +55,13 @@ def _format_continuation(peer: LocalPeer, session: AgentSession) -> str:
         return ""
     namesake = peer.home[AgentSessionStore].find_by_name(session.name)
     if namesake is not None and namesake.id != session.id:
-        command = _suggest_continuation(None)
-        return command and f"{command} in {session.root}"
+        return f"{_suggest_continuation(None)} in {session.root}"
     return _suggest_continuation(session.name)
 
 
 def _suggest_continuation(name: str | None) -> str:
-    commands = (hooks.suggest_continuation(name) for hooks in list_hooks(SessionHooks))
-    return next((f"`{command}`" for command in commands if command), "")
+    """Return the command that hands off a session. None stands for that of the directory."""
+    return f"`peer handoff --session {name}`" if name else "`peer handoff`"
 
 
 def _advise(reason: str, machine: str, command: str) -> str:

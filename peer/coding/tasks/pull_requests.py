@@ -1,4 +1,4 @@
-"""The facts about a pull request that tasks get from the extension which opens it."""
+"""The facts about a pull request that tasks and merges need."""
 
 from __future__ import annotations
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
+from peer.coding.code.results import refresh_results
 from peer.coding.tasks.dispatch.late_reports import prune_reports
 from peer.coding.tasks.git.mirror import list_mirrors
 from peer.coding.tasks.lifecycle.kept_work import list_kept_queues
 from peer.coding.tasks.lifecycle.merge_records import find_pull_request, load_merge_record
 from peer.coding.tasks.lifecycle.merge_state import has_unmerged_commits
-from peer.coding.tasks.policy.hooks import ResultHooks
 from peer.coding.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.coding.tasks.repository.repository_data import prune_repository_data
 from peer.coding.tasks.state_keys import (
@@ -36,7 +36,6 @@ from peer.coding.tasks.storage.worker_files import name_merge_lock
 from peer.coding.tasks.task_paths import get_task_dir
 from peer.coding.tasks.workspace.in_use import unregister_workspace
 from peer.engines.settings import WORK
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError
@@ -58,8 +57,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         task.is_own and task.code.merged
         for task in peer.home[TaskStore].list_prunable(day - peer.settings[WORK].keep_days)
     ):
-        for hooks in list_hooks(ResultHooks):  # After a reset, these may be the only copies.
-            hooks.refresh(peer, may_move=False)
+        refresh_results(peer, may_move=False)  # After a reset, these may be the only copies.
     last_day = day - peer.settings[WORK].keep_days
     overdue = peer.home[TaskStore].list_prunable(last_day - _UNCONFIRMED_MERGE_DAYS)
     blockers = {
@@ -159,10 +157,9 @@ def _delete_task_files(peer: LocalPeer, task: Task) -> str:
     folder = get_task_dir(peer, task.id)
     try:
         if task.options.repo and task.is_own and not task.code.merged:
-            if not list_hooks(ResultHooks):
-                return f"{folder} may hold work that never reached your repository"
-            for hooks in list_hooks(ResultHooks):
-                hooks.check_deletion(peer, task)
+            from peer.coding.code.workspace.leftovers import check_working_directory
+
+            check_working_directory(peer, task)
         delete_tree(folder)
         unregister_workspace(peer, task)
     except SomaError as error:

@@ -1,4 +1,4 @@
-"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
+"""The keys of this part in the key-value table. See `peer.home.storage.state_keys`."""
 
 from peer.home.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 

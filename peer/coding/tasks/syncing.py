@@ -8,12 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from peer.coding.tasks.policy.hooks import ResultHooks
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import SETTLED_STATES
 from peer.home.caller import Caller
 from peer.home.clock import sleep_ms
-from peer.home.extension_points import list_hooks
 from peer.home.storage import state_keys
 from soma_protocol.errors import SomaError, TimedOutError
 from soma_protocol.records import replace
@@ -75,18 +73,6 @@ def complete_tick(peer: LocalPeer) -> None:
         sleep_ms(POLL_INTERVAL_MS)
     if state == "paused":
         raise SomaError("this peer is paused; see `peer status`")
-
-
-def refresh_results(peer: LocalPeer) -> None:
-    """Notice changes of results that were made outside peer, such as a merge by hand."""
-    for hooks in list_hooks(ResultHooks):
-        hooks.refresh(peer)
-
-
-def offer_results(peer: LocalPeer, tasks: Sequence[Task]) -> None:
-    """Bring the results of tasks into the user's repository now, which a worker does only later."""
-    for hooks in list_hooks(ResultHooks):
-        hooks.offer_results(peer, tasks)
 
 
 def start_worker_for(peer: LocalPeer, tasks: Sequence[Task]) -> list[TaskSummary]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from peer.coding.code.results import offer_results
 from peer.coding.tasks import syncing
 from peer.coding.tasks.dispatch.launcher import start_worker
 from peer.coding.tasks.progress.assess import assess_progress
@@ -79,7 +80,7 @@ def wait_for_tasks(
             request_tick(peer)
         sleep_ms(syncing.POLL_INTERVAL_MS)
     tasks = [*map(peer.home[TaskStore].get, ids)]
-    syncing.offer_results(peer, tasks)
+    offer_results(peer, tasks)
     mark_seen_by_caller(peer, tasks)
     return [summarize_task(peer, task) for task in tasks]
 

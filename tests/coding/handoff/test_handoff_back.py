@@ -25,14 +25,13 @@ from peer.coding.handoff.take_back import (
     request_stop,
     select_handoff,
 )
-from peer.coding.sessions.runtime.hooks import list_updates
 from peer.coding.sessions.runtime.registry import list_live_sessions, register_session
 from peer.coding.tasks.dispatch import assign
 from peer.coding.tasks.git.command import Git, GitError
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.storage.options import SourceSession, TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
-from peer.coding.tasks.storage.session_tasks import record_submitted_task
+from peer.coding.tasks.storage.session_tasks import list_updates, record_submitted_task
 from peer.coding.tasks.storage.worker_files import slot_lock_name
 from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.task_paths import get_task_dir

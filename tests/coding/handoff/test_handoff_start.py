@@ -12,8 +12,8 @@ import pytest
 from peer import Peer
 from peer.coding.handoff import destination, prepare
 from peer.coding.handoff.actions import hand_off
+from peer.coding.handoff.edit_warnings import warn_about_trees
 from peer.coding.handoff.prompt import MAX_EXCERPT_BYTES, format_excerpt
-from peer.coding.handoff.session_hooks import HandoffSessionHooks
 from peer.coding.handoff.source import select_source
 from peer.coding.handoff.take_back import apply_return, plan_return, request_stop
 from peer.coding.sessions.hooks import fast_hook
@@ -359,9 +359,9 @@ def test_hooks_warn_only_while_the_work_is_away(
     assert not is_warned("UserPromptSubmit")
 
     task = desk.hand_off()
-    assert HandoffSessionHooks().warn_about_trees(desk.peer, [desk.root])
+    assert warn_about_trees(desk.peer, [desk.root])
     homes.update_task(desk.peer, task, state="failed")
-    assert not HandoffSessionHooks().warn_about_trees(desk.peer, [desk.root])
+    assert not warn_about_trees(desk.peer, [desk.root])
 
 
 @pytest.mark.integration

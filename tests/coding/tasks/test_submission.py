@@ -15,8 +15,6 @@ from peer.coding.tasks.chat.commands import COMMANDS
 from peer.coding.tasks.commands.do import command as do_command
 from peer.coding.tasks.operations.do import do, submit_request
 from peer.coding.tasks.operations.task import list_tasks
-from peer.coding.tasks.policy import hooks as result_hooks
-from peer.coding.tasks.policy import permissions
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission import prepare
 from peer.coding.tasks.submission.request import NewTask
@@ -26,8 +24,6 @@ from peer.interfaces.cli.invocation import Invocation
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
-from tests.support.tasks import submit
-from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad_network, start_task
 
 TEXT = "Count the stock."
@@ -176,17 +172,3 @@ def test_agent_cannot_leave_the_sandbox(core: Peer) -> None:
     request = NewTask(TEXT, options=TaskOptions(no_sandbox=True))
     with pytest.raises(HumanNeededError):
         submit_request(core.local, prepare.prepare_tasks(core.local, request, "agent"))
-
-
-@pytest.mark.parametrize("options", [TaskOptions(repo="."), TaskOptions(check="true")])
-def test_repository_or_check_is_refused_without_an_extension_that_runs_it(
-    network: Network, monkeypatch: pytest.MonkeyPatch, options: TaskOptions
-) -> None:
-    peer = network.peers["core"]
-    stored = submit.add_task(peer, TEXT)._replace(options=options)
-    monkeypatch.setattr(result_hooks, "list_hooks", lambda _: [])
-    with pytest.raises(UsageError, match="no extension"):
-        submit.add_task(peer, TEXT, options=options)
-    with pytest.raises(UsageError, match="no extension"):
-        permissions.admit_foreign_task(peer, stored)
-    assert not permissions.authorize_start(peer, claim_next_task(peer)._replace(options=options))

@@ -10,8 +10,8 @@ import click
 
 from peer.coding.code.merging.diff import read_file_diff
 from peer.coding.code.merging.gate import list_findings
-from peer.coding.code.merging.hooks import MergeHooks
 from peer.coding.code.merging.merge import select_tasks
+from peer.coding.code.results import refresh_results
 from peer.coding.code.views.diff import format_patches
 from peer.coding.tasks.formatting.findings import (
     format_accept_command,
@@ -23,9 +23,7 @@ from peer.coding.tasks.lifecycle.evidence import list_changed_tests
 from peer.coding.tasks.operations.task import accept_results
 from peer.coding.tasks.policy.acceptance import Finding, encode_path, record_shown
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import refresh_results
 from peer.home.caller import get_agent_name
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.interfaces.formatting import output
@@ -47,9 +45,10 @@ def ask_about_findings(
         return
     refresh_results(peer)
     if pull_request:
-        tasks = [
-            task for hooks in list_hooks(MergeHooks) for task in hooks.list_publishable(peer, ids)
-        ]
+        from peer.coding.forge.pull_requests.selection import select_pull_requests
+
+        selections, _ = select_pull_requests(peer, ids)
+        tasks = [task for _, members in selections for task in members if task.state == "done"]
     else:
         tasks = [task for task in select_tasks(peer, ids, into)[0] if task.code.landed]
     for task in tasks:

@@ -30,13 +30,16 @@ _ALTERNATIVES = (
 )
 
 
-@group.command("merge", examples=["peer task merge", "peer task merge k3vab2c7"])
+@group.command(
+    "merge", examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"]
+)
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option(
     "--into", default="", metavar="BRANCH", help="Use this branch instead of the tasks' own"
 )
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
 @click.option("--no-verify", is_flag=True, help="Skip the pre-commit and commit-msg hooks")
+@click.option("--pr", "pull_request", is_flag=True, help="Open or update a pull request instead")
 def merge(
     invocation: Invocation,
     ids: tuple[str, ...],
@@ -44,7 +47,7 @@ def merge(
     into: str,
     no_recheck: bool,
     no_verify: bool,
-    pull_request: bool = False,
+    pull_request: bool,
 ) -> None:
     """Merge done tasks into your branch.
 

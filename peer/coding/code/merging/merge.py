@@ -34,7 +34,6 @@ from peer.coding.code.merging.errors import (
 )
 from peer.coding.code.merging.gate import require_acceptance
 from peer.coding.code.merging.hidden_content import has_image_name
-from peer.coding.code.merging.hooks import MergeHooks, Publisher
 from peer.coding.code.merging.message_hook import verify_change
 from peer.coding.code.merging.outcome import MergeOutcome, Publication
 from peer.coding.code.merging.recheck import Replay, check_replay
@@ -81,7 +80,6 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.engines.omissions import Omission
 from peer.home import lock
 from peer.home.caller import require_user
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError, UsageError
 
@@ -100,14 +98,6 @@ def lock_merges(peer: LocalPeer, log: Log) -> AbstractContextManager[object]:
     """Wait until no other process merges or publishes tasks, and keep them out."""
     assert peer.folder is not None
     return lock.wait_for_lock(peer.folder, _MERGE_LOCK, lambda: log("waiting for another merge"))
-
-
-def get_publisher() -> Publisher:
-    """Return the function that opens pull requests, or raise UsageError if there is none."""
-    for hooks in list_hooks(MergeHooks):
-        if publisher := hooks.get_publisher():
-            return publisher
-    raise UsageError("no installed extension opens pull requests", "merge the result yourself")
 
 
 def merge_tasks(

@@ -14,7 +14,6 @@ from functools import cache, partial
 
 from peer.coding.code.merging.errors import StrandedError
 from peer.coding.code.merging.history import compare_tasks
-from peer.coding.code.merging.hooks import MergeHooks
 from peer.coding.code.merging.peer_branch import update_user_branch
 from peer.coding.code.merging.stamps import compute_stamp, read_repository_refs
 from peer.coding.code.merging.unmerged import (
@@ -24,6 +23,7 @@ from peer.coding.code.merging.unmerged import (
     read_commit,
     split_by_target,
 )
+from peer.coding.forge.storage.pull_requests import PullRequestStore
 from peer.coding.tasks.dispatch.assign import sync_tasks
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.lifecycle.merge_records import (
@@ -51,7 +51,6 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.commands import stage_command
 from peer.coding.tasks.wire.task_records import MergeQueueState
 from peer.home import lock
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count
 from soma_protocol import wire
@@ -225,10 +224,9 @@ def _compare_queue(
         except StrandedError:  # A task that was merged into a deleted branch stays merged.
             continue
         head = heads[branch.name] = branch.head
-        for hooks in list_hooks(MergeHooks) if branch.is_remote else ():
+        if branch.is_remote and (row := peer.home[PullRequestStore].find_by_task(tasks[0].id)):
             # On an unknown host, only the user's next fetch reveals the merge.
-            if ref := hooks.find_base_ref(peer, tasks[0]):
-                head = repository.git.resolve_commit(ref) or head
+            head = repository.git.resolve_commit(f"refs/remotes/{row.remote}/{row.base}") or head
         records = compare_tasks(peer, branch.repository, head, tasks)
         is_complete &= len(records) == len(tasks)
         compared = [task for task in tasks if task.id in records]

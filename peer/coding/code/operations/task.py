@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated
 
+from peer.coding.code.results import refresh_results
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import refresh_results, start_worker_for, sync_tasks
+from peer.coding.tasks.syncing import start_worker_for, sync_tasks
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id, Param
@@ -140,7 +141,11 @@ def merge_tasks(
     """
     from peer.coding.code.merging import merge
 
-    deliver = merge.get_publisher() if pull_request else merge.merge_tasks
+    deliver = merge.merge_tasks
+    if pull_request:
+        from peer.coding.forge.pull_requests.publish import publish_tasks
+
+        deliver = publish_tasks
     outcome = deliver(
         peer,
         ids,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import get_args
 
-from peer.coding.code.merging.hooks import MergeHooks
+from peer.coding.forge.pull_requests.state import has_unpublished_work
+from peer.coding.forge.storage.pull_requests import PullRequestStore
 from peer.coding.tasks.git.path_text import format_paths
 from peer.coding.tasks.lifecycle.evidence import (
     Evidence,
@@ -17,6 +18,7 @@ from peer.coding.tasks.lifecycle.merge_records import is_for_pull_request, is_st
 from peer.coding.tasks.policy.acceptance import has_unaccepted_evidence
 from peer.coding.tasks.progress.assess import lacks_commits
 from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.questions import is_awaiting_user
 from peer.coding.tasks.views.results import (
     find_holders,
@@ -25,7 +27,6 @@ from peer.coding.tasks.views.results import (
     needs_acceptance,
 )
 from peer.home.action_item import ActionItem
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
 from peer.interfaces.views.models import make_action_item
@@ -62,8 +63,8 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
         yield _make_item(peer, gated, f"files to accept by name: {format_paths(paths)}", "warn")
     holders = find_holders(peer, tasks)
     accepted = [task for task in tasks if not (needs_acceptance(peer, task) or holders[task.id])]
-    for hooks in list_hooks(MergeHooks):
-        yield from hooks.list_action_items(peer, accepted)
+    yield from _list_pull_request_items(peer, accepted)
+    yield from _list_handoff_items(peer)
     if ready := [task for task in accepted if not is_for_pull_request(peer, task)]:
         text = f"{format_count(len(ready), 'task is', 'tasks are')} ready to merge"
         remedy = "review with `peer task diff`, then run `peer task merge`"
@@ -94,3 +95,40 @@ def _make_item(
     subject = "" if others else short_id
     item = make_action_item(peer, "unaccepted", subject, text, remedy, first.since_ms, severity)
     return replace(item, tasks=tuple(task.id for task in tasks))
+
+
+def _list_pull_request_items(peer: LocalPeer, accepted: Sequence[Task]) -> Iterator[ActionItem]:
+    """Yield an item for each pull request that waits for a person, and not for the poll."""
+    items = {}
+    for task in accepted:
+        row = peer.home[PullRequestStore].find_by_task(task.id)
+        if row is None or not is_for_pull_request(peer, task):
+            continue
+        short_id = task.id[:8]
+        if has_unpublished_work(peer, task):
+            if row.state == "open" or (row.is_active and task.options.pull_request):
+                continue
+            text = f"task {short_id} has unpublished work"
+            remedy = f"run `peer task merge {short_id} --pr`"
+        elif row.url:
+            text = f"task {short_id} is in pull request #{row.number}"
+            remedy = f"review and merge {row.url}"
+        else:
+            text = f"task {short_id} is on the branch {row.branch} of {row.remote}"
+            remedy = f"merge it into {row.base} on that host, then run `git pull`"
+        text += f" ({one_line(task.text, 35)})"
+        items[row.branch] = make_action_item(
+            peer, "merge", short_id, text, remedy, task.since_ms, "info"
+        )
+    yield from items.values()
+
+
+def _list_handoff_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield an item for each handoff that is done, or was stopped but not taken back."""
+    for task in peer.home[TaskStore].list_handoffs():
+        if task.is_open_handoff and task.state in ("done", "cancelled") and is_awaiting_user(task):
+            short_id = task.id[:8]
+            state = "is done" if task.state == "done" else "has stopped"
+            text = f"handoff {short_id} {state} ({one_line(task.text, 50)})"
+            remedy = f"take its work back with `peer handoff back {short_id}`"
+            yield make_action_item(peer, "merge", short_id, text, remedy, task.since_ms, "info")

@@ -19,10 +19,10 @@ from peer.coding.code.merging.errors import MergeError, QueueFailure
 from peer.coding.code.merging.merge import select_tasks
 from peer.coding.code.merging.outcome import MergeOutcome
 from peer.coding.code.operations.task import merge_tasks
+from peer.coding.code.results import refresh_results
 from peer.coding.code.state_keys import WEB_MERGE
 from peer.coding.code.web import decisions
 from peer.coding.code.web.changes import build_changes
-from peer.coding.tasks.syncing import refresh_results
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.tasks import summarize_task
 from peer.engines.omissions import format_omissions

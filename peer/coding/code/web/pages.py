@@ -35,10 +35,8 @@ PAGES = Pages(
         "/tasks/{id}/{action}": review.control_task,
     },
     files={"/changes/{key}/{side}": changes.read_preview},
-    parts={"tasks.top": "merge_notice.html"},
     revisions={
         "team.html": _link_merges,
         "merge.html": lambda peer, page: page.with_values(name_task=partial(name_task, peer)),
-        "tasks.html": lambda peer, page: page.with_values(run=merging.load_merge_run(peer)),
     },
 )

@@ -1,4 +1,4 @@
-"""Add the review of a task's change to its page."""
+"""The dashboard's page of a task, with the review of its change, and its forms."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from peer.coding.tasks.web import tasks
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
+from peer.interfaces.web.operation_forms import submit_form
 from soma_protocol.errors import UsageError
 
 
@@ -52,7 +53,21 @@ def _plan_merge(peer: Peer, task: TaskSummary) -> Row:
 
 
 def control_task(peer: Peer, form: Form, id: str, action: str) -> FormResult:
-    """Handle a task's form like `tasks.control_task`, with its findings."""
+    """Handle the form that applies a `peer task` subcommand to a task.
+
+    Args:
+        peer: The local peer.
+        form: The submitted fields, which are named after the operation's parameters.
+        id: The task's id.
+        action: The verb of the command.
+    """
     if merging.is_being_merged(peer, peer.home[TaskStore].get(id).id):
         raise UsageError(f"task {id[:8]} is being merged; wait until that has ended")
-    return tasks.control_task(peer, form, id, action, decisions.accept_result)
+    if action != "accept":
+        return submit_form(peer, {**form, "id": id, "next": f"/tasks/{id}"}, f"task/{action}")
+    command = decisions.accept_result(peer, peer.home[TaskStore].get(id).id, form)
+    task = get_task(peer.local, id)
+    message = "The result was accepted."
+    if task.pending_action:
+        message = f"The command was sent to {task.coordinator}, which coordinates the task."
+    return FormResult(f"/tasks/{id}", message, command)

@@ -7,19 +7,18 @@ marked as seen by the step that formats it, and then does not wake the session (
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from peer.coding.delegation.tools.task_access import TaskAccess
-from peer.coding.sessions.runtime.hooks import list_updates
+from peer.coding.handoff.returned_turns import format_returned_turns
 from peer.coding.sessions.tools.mail_tools import MAX_PART_CHARS, PREVIEW_CHARS, InboxReader
 from peer.coding.sessions.tools.results import ResultReader
 from peer.coding.tasks.formatting.tasks import format_task_outcome
 from peer.coding.tasks.operations.task import get_task
-from peer.coding.tasks.storage.session_tasks import SessionTaskStore, mark_tasks_seen
+from peer.coding.tasks.storage.session_tasks import SessionTaskStore, list_updates, mark_tasks_seen
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.syncing import sync_tasks
-from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.wire.tasks import SETTLED_STATES
 from peer.home.caller import UNREGISTERED
 from peer.home.untrusted import UNTRUSTED_NOTICE
@@ -29,41 +28,32 @@ from peer.interfaces.mcp.toolbox import Toolbox
 from soma_protocol.errors import NotFoundError
 
 
-class OutcomeFormatter:
-    """Formats the outcomes of tasks for one server.
-
-    Attributes:
-        overrides: Each takes a task and the number of characters to skip. It returns the lines of
-            a final outcome that replaces the usual one, or None.
-    """
-
-    def __init__(self) -> None:
-        self.overrides: list[Callable[[Peer, TaskSummary, int], list[str] | None]] = []
-
-    def format(self, peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
-        """Format a task as `format_task_outcome` does, and mark its end as seen if it has ended."""
-        task = get_task(peer.local, task_id)
-        final = next(filter(None, (each(peer, task, start) for each in self.overrides)), None)
-        lines = final or format_task_outcome(task, start, max_chars)
-        if final or task.state in SETTLED_STATES:
-            mark_tasks_seen(peer.local, peer.caller.session_id or UNREGISTERED, [task_id])
-        return lines
+def add_tools(toolbox: Toolbox) -> None:
+    """Add the tools that read a session's messages and the outcomes of its tasks."""
+    inbox = InboxReader(toolbox.runner, _format_updates)
+    toolbox.add(inbox.read_inbox, TaskResultReader(toolbox).read_result)
 
 
-class TaskInboxReader(InboxReader):
-    """The `read_inbox` tool, which also lists the session's finished tasks."""
+def _format_outcome(peer: Peer, task_id: str, start: int, max_chars: int) -> list[str]:
+    """Format a task's outcome or a handoff's returned turns, and mark its end as seen, if any."""
+    task = get_task(peer.local, task_id)
+    turns = None
+    if task.handoff == "taken_back":
+        stored = peer.home[TaskStore].get(task.id)
+        turns = format_returned_turns(peer.local, stored, start, MAX_PART_CHARS)
+    lines = turns or format_task_outcome(task, start, max_chars)
+    if turns or task.state in SETTLED_STATES:
+        mark_tasks_seen(peer.local, peer.caller.session_id or UNREGISTERED, [task_id])
+    return lines
 
-    def __init__(self, toolbox: Toolbox) -> None:
-        super().__init__(toolbox.runner)
-        self._formatter = toolbox[OutcomeFormatter]
 
-    def format_updates(self, peer: Peer, limit: int) -> Iterator[str]:
-        """Yield the session's finished tasks with their outcomes, and mark them as seen."""
-        finished = list_updates(peer.home, peer.caller.session_id or UNREGISTERED)
-        for entry in finished[:limit]:
-            yield from self._formatter.format(peer, entry.id, 0, PREVIEW_CHARS)
-        if len(finished) > limit:
-            yield f"{len(finished) - limit} more tasks have finished: call read_inbox again"
+def _format_updates(peer: Peer, limit: int) -> Iterator[str]:
+    """Yield the session's finished tasks with their outcomes, and mark them as seen."""
+    finished = list_updates(peer.home, peer.caller.session_id or UNREGISTERED)
+    for entry in finished[:limit]:
+        yield from _format_outcome(peer, entry.id, 0, PREVIEW_CHARS)
+    if len(finished) > limit:
+        yield f"{len(finished) - limit} more tasks have finished: call read_inbox again"
 
 
 class TaskResultReader(ResultReader):
@@ -72,7 +62,6 @@ class TaskResultReader(ResultReader):
     def __init__(self, toolbox: Toolbox) -> None:
         super().__init__(toolbox.runner)
         self._access = toolbox[TaskAccess]
-        self._formatter = toolbox[OutcomeFormatter]
         self._warning: str | None = None
 
     def has_result(self, peer: Peer, prefix: str) -> bool:
@@ -89,7 +78,7 @@ class TaskResultReader(ResultReader):
         task_id = self._find_task_id(peer, prefix)
         if task_id is None:
             return super().format_result(peer, prefix, start)
-        outcome = self._formatter.format(peer, task_id, start, MAX_PART_CHARS)
+        outcome = _format_outcome(peer, task_id, start, MAX_PART_CHARS)
         return [*format_sync_warning(self._warning), UNTRUSTED_NOTICE, *outcome]
 
     def describe_awaited(self, peer: Peer, prefix: str) -> tuple[str, str]:

@@ -12,6 +12,10 @@ from typing import Literal, get_args
 
 from click import unstyle
 
+from peer.coding.code.merging import merge as merging
+from peer.coding.code.merging.diff import TaskDiff, read_task_diff, read_unmerged_diff
+from peer.coding.code.results import refresh_results
+from peer.coding.code.views.diff import format_diff, format_patches, summarize_diff
 from peer.coding.delegation.tools.outcomes import format_sync_warning
 from peer.coding.delegation.tools.task_access import TaskAccess
 from peer.coding.sessions.runtime.registry import is_woken
@@ -22,14 +26,14 @@ from peer.coding.tasks.progress.freshness import find_record_lag
 from peer.coding.tasks.progress.start import assess_start
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import refresh_results, sync_tasks
+from peer.coding.tasks.syncing import sync_tasks
 from peer.coding.tasks.transfer.attempt_logs import read_log_tail
 from peer.coding.tasks.transfer.live_output import describe_delay, request_output
 from peer.coding.tasks.views.action_kinds import get_task_id
 from peer.coding.tasks.views.report import build_report
 from peer.coding.tasks.views.results import list_open_results
 from peer.coding.tasks.views.tasks import select_tasks, summarize_task
-from peer.coding.tasks.wire.tasks import State
+from peer.coding.tasks.wire.tasks import SETTLED_STATES, State
 from peer.home.text import format_count, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
@@ -84,12 +88,55 @@ class TaskViewer:
             yield from self._format_report(peer, hours, start)
         elif view == "list":
             yield from self._format_list(peer, start)
+        elif id:
+            yield from self._format_task_diff(peer, id, start)
         else:
-            yield from self.format_changes(peer, id, start)
+            yield from self._format_unmerged_diff(peer, start)
 
-    def format_changes(self, peer: Peer, prefix: str, start: int) -> Iterable[str]:
-        """Return the view `diff`. A subclass provides it if tasks can change a repository."""
-        raise UsageError("tasks change no repository on this machine; use read_result")
+    def _format_task_diff(self, peer: Peer, prefix: str, start: int) -> Iterator[str]:
+        """Yield the diff of one task. Reading it is not the user's review."""
+        task = get_task(peer.local, self._access.get_task(peer.local, prefix, with_code=True).id)
+        short_id = task.id[:ID_CHARS]
+        yield f"{short_id}  {describe_task_state(replace(task, reason=None))}"
+        if task.state not in SETTLED_STATES:
+            yield "The diff has only the work that was saved and has reached this machine."
+        yield from _format_diff_page(
+            read_task_diff(peer.local, peer.home[TaskStore].get(task.id)), start
+        )
+        if task.handoff == "open":
+            yield f"Your user takes it back with `{task.merge_command}`."
+        elif (task.is_unmerged and not task.pull_request) or task.state == "review":
+            action = "merge" if task.is_unmerged else "accept"
+            alternative = ", with --pr for a pull request" if task.is_unmerged else ""
+            yield (
+                f"Your user reviews it with `peer task diff {short_id}`, then runs "
+                f"`peer task {action} {short_id}`{alternative}."
+            )
+
+    def _format_unmerged_diff(self, peer: Peer, start: int) -> Iterator[str]:
+        ready, blocked = merging.select_tasks(peer.local, ())
+        tasks = [task for task in ready if self._access.may_read_code(peer.local, task)]
+        if tasks:
+            yield f"The combined change of {_join_ids(tasks)}"
+            yield from _format_diff_page(read_unmerged_diff(peer.local, tasks), start)
+            # Without IDs, the command would also merge the tasks that were not shown.
+            merge = "peer task merge" + ("" if len(tasks) == len(ready) else f" {_join_ids(tasks)}")
+            yield f"Your user reviews it with `peer task diff`, then runs `{merge}`."
+            yield "With --pr, that opens a pull request instead."
+        else:
+            yield "No task within this session's reach is ready to merge."
+        if count := len(ready) - len(tasks):
+            yield (
+                f"Left out: {format_count(count, 'task')} of other directories or sessions, which "
+                "`peer task diff` shows to your user."
+            )
+        stopped = peer.home[TaskStore].list_by_state(("review", "reviewing", "merging"))
+        if pending := [
+            task
+            for task in (*blocked, *stopped)
+            if task.code.queue and self._access.may_read_code(peer.local, task)
+        ]:
+            yield f"Left out as not ready to merge: {_join_ids(pending)}; pass an `id`."
 
     def _format_report(self, peer: Peer, hours: int, start: int) -> Iterator[str]:
         """Yield the user's report without the parts that any member can write."""
@@ -186,3 +233,16 @@ def format_page(lines: Iterable[str], start: int) -> Iterator[str]:
     yield from format_quoted_text(page.removesuffix("\n"))
     if (end := start + len(page)) < len(text):
         yield f"Cut here; {len(text) - end} more characters: repeat the call with start {end}"
+
+
+def _join_ids(tasks: Iterable[Task]) -> str:
+    return " ".join(task.id[:ID_CHARS] for task in tasks)
+
+
+def _format_diff_page(diff: TaskDiff, start: int) -> Iterator[str]:
+    """Yield a page of a diff. The list of files comes first, so that no long patch hides one."""
+    yield summarize_diff(diff)
+    if diff.files:
+        yield from format_page(
+            [*format_diff(diff, with_patches=False), "", *format_patches(diff)], start
+        )

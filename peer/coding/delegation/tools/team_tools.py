@@ -19,7 +19,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
-from peer.coding.delegation.tools.outcomes import TaskInboxReader, TaskResultReader
 from peer.coding.delegation.tools.task_access import NO_REPOSITORY, TaskAccess
 from peer.coding.delegation.tools.task_views import TaskViewer
 from peer.coding.tasks.formatting.tasks import describe_task_state
@@ -72,7 +71,6 @@ def add_tools(toolbox: Toolbox) -> None:
     """Add the tools with which a session reads, submits and steers tasks."""
     access = toolbox[TaskAccess]
     controller = TaskController(access)
-    toolbox.add(TaskInboxReader(toolbox).read_inbox, TaskResultReader(toolbox).read_result)
     toolbox.add(TaskViewer(access).read_tasks)
     toolbox.add(controller.add_task, controller.submit_plan, controller.update_task)
 

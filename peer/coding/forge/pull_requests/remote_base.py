@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from peer.coding.forge.clients.connection import open_forge
+from peer.coding.forge.clients.connection import open_forge, require_write_access
 from peer.coding.forge.clients.errors import UnknownForgeError
 from peer.coding.forge.clients.interface import Forge
 from peer.coding.forge.clients.locations import locate_forge
@@ -83,6 +83,12 @@ def find_forge(peer: LocalPeer, url: str) -> Forge | None:
         return open_forge(locate_forge(url, peer.folder or ""), peer.folder or "")
     except UnknownForgeError:
         return None
+
+
+def require_forge_access(peer: LocalPeer, path: str) -> None:
+    """Raise SomaError if the user cannot write to the forge that gets a clone's pull requests."""
+    if forge := find_forge(peer, read_base_url(path)):
+        require_write_access(forge)
 
 
 def fetch_branch(peer: LocalPeer, repository: UserRepository, remote: str, branch: str) -> str:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from peer.coding.handoff.edit_warnings import warn_about_trees
 from peer.coding.lessons.learning import REQUEST_PREFIX
 from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.lessons.triggers.tool_calls import read_outcome
@@ -31,7 +32,6 @@ from peer.coding.sessions.hooks.current_session import (
 from peer.coding.sessions.hooks.home_guard import DENIAL, touches_home
 from peer.coding.sessions.hooks.tool_triggers import build_match_cache_key
 from peer.coding.sessions.runtime import notices, registry, waking
-from peer.coding.sessions.runtime.hooks import SessionHooks
 from peer.coding.sessions.runtime.inbox import mark_shown_as_read
 from peer.coding.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.coding.sessions.runtime.withheld import take_user_notice
@@ -47,7 +47,6 @@ from peer.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited
 from peer.engines.interface.mentions import escape_quotations, measure_escaped_bytes
 from peer.engines.interface.waker import HookPayload, Waker, select_hook_waker
 from peer.home.caller import UNREGISTERED, Caller
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root
@@ -295,8 +294,8 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     notice = notices.build_notice(peer, call.session_id).text
     # A session may continue by itself after a usage limit, and edit files through the shell.
     roots = [call.session.root] if call.session else []
-    warnings = [hooks.warn_about_trees(peer, roots) for hooks in list_hooks(SessionHooks)]
-    output = _build_context_output(call, *warnings, briefing, notice, insights)
+    warning = warn_about_trees(peer, roots)
+    output = _build_context_output(call, warning, briefing, notice, insights)
     return HookResponse(_add_user_notice(call, output))
 
 
@@ -433,11 +432,7 @@ def _check_edits(call: HookCall) -> str:
         conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
         with _best_effort(call.peer, "check the edited working trees"):
             files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
-            warnings = (
-                hooks.warn_about_trees(call.peer.local, dict(files), conversation)
-                for hooks in list_hooks(SessionHooks)
-            )
-            return "\n\n".join(filter(None, warnings))
+            return warn_about_trees(call.peer.local, dict(files), conversation)
     return ""
 
 

@@ -13,9 +13,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from peer.bus.mail.mailbox import Mailbox
-from peer.coding.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.coding.sessions.runtime.inbox import list_unread_messages
-from peer.home.extension_points import list_hooks
+from peer.coding.tasks.storage.session_tasks import list_updates
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
@@ -25,6 +24,7 @@ ID_CHARS = 8
 MAX_QUOTED_CHARS = 2_400
 _MAX_LINE_CHARS = 400
 _MESSAGE_NOUN = "unread message"
+_UPDATE_NOUN = "task update"
 _PATTERN = r"peer: \d+ [a-z0-9 ]*(; call read_inbox|, quoted below)"
 
 
@@ -58,16 +58,13 @@ def build_notice(peer: LocalPeer, session_id: int, causes: Collection[str] = ())
     ]
     updates = list_updates(peer.home, session_id)
     texts = {each.id: _quote_message(peer, each.id) for each in messages if each.id in causes}
-    for hooks in list_hooks(SessionHooks):
-        for update in (update for update in updates if update.cause in causes):
-            if lines := hooks.describe_update(peer, update):
-                texts[update.cause] = "\n".join(lines)
+    texts |= {each.cause: _quote_outcome(peer, each.id) for each in updates if each.cause in causes}
     quoted: dict[str, str] = {}
     for cause, text in texts.items():
         if 0 < len(text) <= MAX_QUOTED_CHARS - sum(map(len, quoted.values())):
             quoted[cause] = "\n".join(_split_long_lines(text))
     nouns = {each.id: _MESSAGE_NOUN for each in messages}
-    nouns |= {update.cause: update.noun for update in updates}
+    nouns |= {update.cause: _UPDATE_NOUN for update in updates}
     lines = []
     if quoted:
         lines = [
@@ -95,10 +92,24 @@ def _quote_message(peer: LocalPeer, item_id: str) -> str:
         origin += f", in reply to {message.re[:ID_CHARS]}"
     if message.kind == "question":
         origin += " (answer it with the tool `reply`)"
-    return f"{escape_own_text(origin)}:\n{quote_untrusted(message.text)}"
+    return f"{_escape_own_text(origin)}:\n{quote_untrusted(message.text)}"
 
 
-def escape_own_text(line: str) -> str:
+def _quote_outcome(peer: LocalPeer, task_id: str) -> str:
+    """Return a task's quoted outcome, or "" for a hidden task or for a handoff."""
+    from peer.coding.delegation.notices import format_outcome
+    from peer.interfaces.formatting.output import MARGIN
+
+    # An outcome that is cut at this length is still too long for the notice.
+    return "\n".join(
+        quote_untrusted(line.removeprefix(MARGIN))
+        if line.startswith(MARGIN)
+        else _escape_own_text(line)
+        for line in format_outcome(peer, task_id, MAX_QUOTED_CHARS)
+    )
+
+
+def _escape_own_text(line: str) -> str:
     """Escape a line of our own that has other peers' names, as a quotation without a margin."""
     return quote_untrusted(line, margin="").strip()
 

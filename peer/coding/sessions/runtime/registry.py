@@ -16,7 +16,6 @@ from collections.abc import Container, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
-from peer.coding.sessions.runtime.hooks import SessionHooks
 from peer.coding.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,
@@ -24,9 +23,9 @@ from peer.coding.sessions.storage.agent_sessions import (
     StuckReason,
 )
 from peer.coding.sessions.storage.wakes import WakeStore
+from peer.coding.tasks.storage.session_tasks import SessionTaskStore
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import UNREGISTERED
-from peer.home.extension_points import list_hooks
 from peer.home.repository import find_repository, find_root_commit, to_wire_name
 from peer.home.storage import Home
 from peer.home.storage.paths import make_write_error, open_private
@@ -303,13 +302,9 @@ def prune_sessions(peer: LocalPeer) -> None:
     """Delete old sessions, wake-ups and stray lock files. Must be called inside a transaction."""
     home = peer.home
     locks_in_use = {session.lock for session in end_dead_sessions(peer)}
-    causes, session_ids = set[str](), set[int]()
-    for hooks in list_hooks(SessionHooks):
-        kept_causes, kept_ids = hooks.prune(home)
-        causes.update(kept_causes)
-        session_ids.update(kept_ids)
-    home[AgentSessionStore].prune(MAX_ENDED_SESSIONS, session_ids)
-    home[WakeStore].prune(peer.age_ms - DAY_MS, causes)
+    causes, session_ids = home[SessionTaskStore].prune()
+    home[AgentSessionStore].prune(MAX_ENDED_SESSIONS, {*session_ids})
+    home[WakeStore].prune(peer.age_ms - DAY_MS, {*causes})
     now_ms = peer.clock.wall_ms()
     for session in home[AgentSessionStore].list_stuck():
         if session.ended_at is not None and now_ms - session.ended_at >= DAY_MS:

@@ -22,7 +22,6 @@ from collections.abc import Sequence
 
 from peer.bus.mail.access import STEWARD_KINDS, find_readable_ids
 from peer.bus.mail.sender import load_readable_head
-from peer.coding.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.coding.sessions.runtime.registry import (
     end_dead_sessions,
     find_successor,
@@ -34,10 +33,10 @@ from peer.coding.sessions.storage.agent_sessions import (
     RoutedMessage,
     SessionEventStore,
 )
+from peer.coding.tasks.storage.session_tasks import SessionTaskStore, list_updates
 from peer.home.agent_facts import is_agent_home
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TURN_PROGRAM
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.mail.message_events import WITHHELD
@@ -59,8 +58,7 @@ def route_messages(peer: LocalPeer) -> None:
     with home.transaction(durable=False):
         messages, updates = _plan_assignments(peer, list_live_sessions(home))
         home[AgentSessionStore].assign_messages(messages, peer.clock.wall_ms())
-        for hooks in list_hooks(SessionHooks):
-            hooks.reassign_updates(home, updates)
+        home[SessionTaskStore].assign_tasks(updates)
 
 
 def _index_new_messages(peer: LocalPeer) -> None:

@@ -22,7 +22,6 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from peer.bus.mail.wake_reasons import Reason
-from peer.coding.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.coding.sessions.runtime.inbox import (
     is_for_calling_agent,
     list_assigned_messages,
@@ -39,9 +38,9 @@ from peer.coding.sessions.runtime.withheld import (
 from peer.coding.sessions.storage import wakes
 from peer.coding.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
 from peer.coding.sessions.storage.wakes import WakeStore
+from peer.coding.tasks.storage.session_tasks import SessionTaskStore, list_updates
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import UNREGISTERED
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import INTERNAL
 from peer.trust.policy import Action, explain_refusal, find_allowed_ids
@@ -137,8 +136,7 @@ def _mark_shown(peer: LocalPeer, session_id: int, causes: Collection[str]) -> No
     with peer.home.db.atomic():
         mark_shown(peer, session_id, causes)
         updates = [each for each in list_updates(peer.home, session_id) if each.cause in causes]
-        for hooks in list_hooks(SessionHooks):
-            hooks.mark_updates_seen(peer.home, updates)
+        peer.home[SessionTaskStore].mark_tasks_seen({each.id: each.cause for each in updates})
 
 
 def _plan_wake(peer: LocalPeer, session_id: int, mechanism: str, unattended: bool | None) -> _Plan:

@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from peer.bus.mail.wake_reasons import DESCRIPTIONS, Reason
-from peer.coding.sessions.runtime.hooks import list_updates
 from peer.coding.sessions.settings import SESSIONS
 from peer.coding.sessions.storage.agent_sessions import AgentSessionStore
 from peer.coding.sessions.storage.wakes import WakeStore
+from peer.coding.tasks.storage.session_tasks import list_updates
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
 

@@ -322,7 +322,7 @@ class AgentSessionStore(Store):
 
         Args:
             max_ended: The number of most recently ended sessions to keep in any case.
-            kept_ids: The sessions to which other extensions refer.
+            kept_ids: The sessions to which tasks refer.
         """
         for table in ("agent_sent", "agent_inbox"):
             self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")

@@ -7,14 +7,14 @@ result or the turn ends, which proves that the result arrived.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Literal
 
 from peer.bus.mail.message import Message
 from peer.bus.mail.send import Kind, Sent
-from peer.coding.sessions.runtime.hooks import list_updates
 from peer.coding.sessions.runtime.inbox import mark_shown
 from peer.coding.sessions.runtime.withheld import find_own_obstacle
+from peer.coding.tasks.storage.session_tasks import list_updates
 from peer.home.caller import UNREGISTERED
 from peer.home.local_peer import LocalPeer
 from peer.home.untrusted import UNTRUSTED_NOTICE
@@ -40,8 +40,12 @@ _QUESTION_MARK = re.compile(r"\?[\"')*_]*(\s|$)|[\uff1f\u061f]")
 class InboxReader:
     """The `read_inbox` tool, which tracks the messages shown in full or in part per cursor."""
 
-    def __init__(self, runner: ToolRunner) -> None:
+    def __init__(
+        self, runner: ToolRunner, format_updates: Callable[[Peer, int], Iterable[str]]
+    ) -> None:
+        """Take a function that formats up to a number of finished tasks, and marks them as seen."""
         self._runner = runner
+        self._format_updates = format_updates
         self._shown_by_cursor: dict[str, tuple[frozenset[str], frozenset[str]]] = {
             "": (_NO_IDS, _NO_IDS)
         }
@@ -75,10 +79,6 @@ class InboxReader:
         is_met = await self._runner.wait_until(has_news, wait_s)
         return await self._runner.run_handler(format_news)
 
-    def format_updates(self, peer: Peer, limit: int) -> Iterable[str]:
-        """Return the lines of at most `limit` updates, and mark them as seen, in a subclass."""
-        return ()
-
     def _select_unseen(self, peer: Peer, cursor: str, unread: list[Message]) -> list[Message]:
         """Mark the messages that a cursor acknowledges as read, and return those after it."""
         if cursor not in self._shown_by_cursor:
@@ -94,7 +94,7 @@ class InboxReader:
         """Yield up to `limit` messages after a cursor and as many updates, then the next cursor."""
         unseen = self._select_unseen(peer, cursor, peer.inbox(offline=True))
         batch = sorted(unseen, key=lambda message: not is_urgent(message))[:limit]
-        outcomes = list(self.format_updates(peer, limit))
+        outcomes = list(self._format_updates(peer, limit))
         yield from format_previews(batch) if batch or not outcomes else [UNTRUSTED_NOTICE]
         yield from outcomes
         if batch:

@@ -2,8 +2,9 @@
 
 Tool results use the same text as the command line, so text from other peers is quoted behind a
 margin and shown with its author, kind and trust level.
-`mail_tools` holds the tools for messages, and `results` the tool that waits for an answer. Other
-extensions add theirs. Every request of the model carries all tools, so their size is limited.
+`mail_tools` holds the tools for messages, and `results` the tool that waits for an answer.
+`peer.coding.tools` adds those for tasks. Every request of the model carries all tools, so their
+size is limited.
 """
 
 from __future__ import annotations
@@ -21,13 +22,11 @@ from peer.coding.sessions.runtime.waking import confirm_wakes
 from peer.coding.sessions.storage.agent_sessions import AgentSessionStore
 from peer.coding.sessions.tools.insight_tools import check_may_withdraw, rate_insight
 from peer.coding.sessions.tools.mail_tools import (
-    InboxReader,
     format_sent,
     read_message,
     send_message,
 )
 from peer.coding.sessions.tools.middleware import CALLING_SESSION
-from peer.coding.sessions.tools.results import ResultReader
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
@@ -58,11 +57,9 @@ MAX_SESSIONS = 40
 def add_tools(toolbox: Toolbox) -> None:
     """Add the tools, resources and instructions of an interactive session."""
     _, identity = toolbox.locator.identity()  # Report an unknown peer at start-up.
-    runner = toolbox.runner
-    runner.on_open = _identify_session
+    toolbox.runner.on_open = _identify_session
     toolbox.name = identity.address
     toolbox.instructions = SESSION_INSTRUCTIONS
-    toolbox.add(InboxReader(runner).read_inbox, ResultReader(runner).read_result)
     toolbox.add(send_message, read_message, share_insight, rate_insight, recall, status)
 
 

@@ -15,14 +15,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from peer.agents.turns.limits import sum_turn_usage
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.storage.rows import MAX_USAGE, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import ForgeOrigin
 from peer.coding.tasks.wire.tasks import ReasonCode
 from peer.engines.settings import WORK
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_usd
 from peer.trust.governance.authorization import get_authorization
@@ -208,9 +206,11 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
 
 def _list_daily_budgets(peer: LocalPeer, task: Task, forge: ForgeOrigin) -> Iterator[Budget]:
     """Yield the limits of a watched repository, where a cost counts for 24 hours after its run."""
+    from peer.coding.forge.storage.forge import ForgeRepositoryStore
+
     store = peer.home[TaskStore]
-    amounts = (hooks.get_daily_budget(peer, forge.repository) for hooks in list_hooks(TaskHooks))
-    amount = next(filter(None, amounts), forge.daily_budget)
+    watched = peer.home[ForgeRepositoryStore].find(forge.repository)  # Its budget may be newer.
+    amount = (watched.daily_budget if watched else 0) or forge.daily_budget
     # Without this limit, a task that never ends would take the budget of every following day.
     reason = f"the task has cost a whole day's budget ({format_dollars(amount)})"
     yield Budget(amount - sum_cost(peer, task), reason)

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import click
 
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.lifecycle.merge_records import get_target
 from peer.coding.tasks.lifecycle.methods import uses_agent
 from peer.coding.tasks.operations.do import submit_request
@@ -17,7 +16,6 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.prepare import PreparedTasks
 from peer.coding.tasks.views.models import TaskSummary
 from peer.engines.omissions import format_omissions
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.interfaces.cli.invocation import Invocation
@@ -53,10 +51,11 @@ def publish_results(
     Returns:
         The tasks, and the error to raise after printing them if one is left unpublished.
     """
-    ids = [task.id for task in tasks]
-    errors = [hooks.publish_results(peer, ids) for hooks in list_hooks(TaskHooks)]
+    from peer.coding.forge.polling.commands import publish_requested
+
+    error = publish_requested(peer, [task.id for task in tasks])
     updated = [get_task(peer, task.id) if task.awaited_pull_request else task for task in tasks]
-    return updated, next(filter(None, errors), None)
+    return updated, error
 
 
 def describe_publication(task: TaskSummary) -> str:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any, get_args
 
 import click
 from click.core import ParameterSource
 
+from peer.coding.forge.polling.commands import prepare_named_issue
 from peer.coding.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.coding.tasks.cli.plans import reject_task_options, run_plan
 from peer.coding.tasks.cli.start import (
@@ -57,8 +58,10 @@ _NEXT_STEPS = {
     "failed": "to run it again: `peer task retry {}`",
 }
 _TURN_PARAMETERS = ("text", "repo", "method", "budget", "kind", "attach")
-# An extension passes one of these if its option supplies the task instead of TEXT.
-_Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
+_CONTRADICT_ISSUE = {"text": "TEXT", "plan_path": "--plan", "key": "--key", "no_repo": "--no-repo"}
+PULL_REQUEST_OPTION = click.option(
+    "--pr", "pull_request", is_flag=True, help="Open a pull request with the result"
+)
 
 
 @click.command(
@@ -73,6 +76,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
         'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
         'peer do --every "0 7 * * mon" --repo . "update the dependencies"',
+        "peer do --issue 12",
     ],
 )
 @text_options
@@ -159,6 +163,10 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     metavar="DOLLARS",
     help="Stop once the engine has reported this cost",
 )
+@click.option(
+    "--issue", metavar="NUMBER|URL", help="Resolve this issue instead of TEXT; implies --pr"
+)
+@PULL_REQUEST_OPTION
 def command(invocation: Invocation, **values: Any) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
@@ -176,10 +184,13 @@ def command(invocation: Invocation, **values: Any) -> None:
     The first line of an agent's task is announced to your cluster, unless you add --private.
     """
     if get_agent_name(Caller()) != TURN_PROGRAM:
+        names = [option for name, option in _CONTRADICT_ISSUE.items() if values[name]]
+        if names and values["issue"] is not None:
+            raise UsageError(f"{names[0]} and --issue contradict each other; remove one")
         submit_work(invocation, **values)
         return
     allowed = (*_TURN_PARAMETERS, "no_repo", "timeout", "wait_start")
-    reject_in_turn([name for name in values if name not in allowed])
+    _reject_in_turn([name for name in values if name not in allowed])
     _add_turn_task(invocation, **{name: values[name] for name in _TURN_PARAMETERS})
 
 
@@ -198,7 +209,7 @@ def submit_work(
     priority: int = 2,
     after: str = "",
     key: str | None = None,
-    prepare: _Preparer | None = None,
+    issue: str | None = None,
     **fields: Any,
 ) -> None:
     """Submit the task or the plan that the options of `peer do` describe, and report on it."""
@@ -212,7 +223,7 @@ def submit_work(
     if plan_path is not None:
         reject_task_options(text)
         request = read_plan(plan_path, options, attach)
-    elif text is None and prepare is None and method not in TEXTLESS_METHODS:
+    elif text is None and issue is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
     elif wait and options.every:
         raise UsageError("a recurring task never finishes; remove --wait")
@@ -220,8 +231,8 @@ def submit_work(
         dependencies = tuple(after.lower().replace(",", " ").split())
         request = NewTask(text or "", method, options, priority, dependencies, attach)
     peer = invocation.open_context()
-    if prepare and isinstance(request, NewTask):
-        prepared = prepare(peer, request)
+    if issue is not None and isinstance(request, NewTask):
+        prepared = prepare_named_issue(peer, issue, request)
     else:
         prepared = prepare_tasks(
             peer, request, "interactive", key=key, use_current_repository=not no_repo
@@ -230,7 +241,7 @@ def submit_work(
     run(invocation, peer, prepared, WaitOptions(timeout_s, for_start=wait_start, for_result=wait))
 
 
-def reject_in_turn(names: list[str]) -> None:
+def _reject_in_turn(names: list[str]) -> None:
     """Raise UsageError if the command line has an option with one of these parameter names."""
     context = click.get_current_context()
     for parameter in context.command.params:

@@ -14,12 +14,11 @@ import os
 import subprocess
 from contextlib import suppress
 
+from peer.coding.forge.schedule import is_poll_due
 from peer.coding.tasks.dispatch.idle_workers import MARKER_PREFIX, remove_marker
 from peer.coding.tasks.dispatch.shell_logins import is_login_needed
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.lifecycle import faults
 from peer.coding.tasks.lifecycle.merge_state import list_ready_tasks
-from peer.coding.tasks.policy.hooks import can_run_repository_tasks
 from peer.coding.tasks.state_keys import INHIBITOR_REFUSED_AT, LATE_REPORT, UNREPORTED_WORK
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.slots import list_worker_slots
@@ -40,7 +39,6 @@ from peer.engines.environment import start_user_process
 from peer.engines.settings import WORK
 from peer.home import lock
 from peer.home.caller import TASK_VARIABLE
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import is_departing
 from peer.home.storage.paths import get_home_root, write_private
@@ -152,7 +150,7 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     """Return the ids of the merge queues that have a step to run, and no worker that runs one.
 
     A task without a repository is a queue of its own, which has the task's id. No step runs
-    while the machine has a fault, or without an extension that runs it.
+    while the machine has a fault.
     """
     if faults.get_fault(peer):
         return []
@@ -160,12 +158,12 @@ def list_free_merge_queues(peer: LocalPeer) -> list[str]:
     return [
         queue_id
         for queue_id in dict.fromkeys([*peer.home[MergeQueueStore].list_changed(), *queue_ids])
-        if can_run_repository_tasks() and not lock.is_held(peer.folder, name_merge_lock(queue_id))
+        if not lock.is_held(peer.folder, name_merge_lock(queue_id))
     ]
 
 
 def _is_worker_needed(peer: LocalPeer) -> bool:
-    if any(hooks.needs_worker(peer) for hooks in list_hooks(TaskHooks)):
+    if is_poll_due(peer):
         return True
     if (
         list_free_merge_queues(peer)

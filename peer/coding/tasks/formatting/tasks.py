@@ -7,7 +7,6 @@ from datetime import datetime
 from textwrap import wrap
 from typing import TYPE_CHECKING, Any
 
-from peer.coding.tasks.hooks import can_open_pull_requests
 from peer.coding.tasks.lifecycle.evidence import (
     describe_evidence,
     describe_result,
@@ -527,8 +526,7 @@ def _describe_delivery(task: TaskSummary) -> str:
     if request := task.pull_request:
         place = sanitize_line(request.url or request.branch or "not opened yet")
         return f"a person merges its pull request: {place}"
-    has_choice = not task.handoff and can_open_pull_requests()
-    alternative = "; adding --pr opens a pull request instead" if has_choice else ""
+    alternative = "" if task.handoff else "; adding --pr opens a pull request instead"
     return f"your user merges it: `{task.merge_command}`{alternative}"
 
 

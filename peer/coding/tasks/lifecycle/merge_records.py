@@ -10,12 +10,10 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.pull_requests import PullRequestSummary
 from peer.coding.tasks.state_keys import MERGE_RECORD
 from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 
@@ -81,8 +79,11 @@ def is_stranded(peer: LocalPeer, task: Task) -> bool:
 
 def find_pull_request(peer: LocalPeer, task: Task) -> PullRequestSummary | None:
     """Return the stored state of an own task's pull request, or None if it is not to have one."""
-    requests = (hooks.find_publication(peer, task) for hooks in list_hooks(TaskHooks))
-    return next(filter(None, requests), None)
+    if task.is_foreign or task.code.queue is None:
+        return None
+    from peer.coding.forge.pull_requests.state import summarize_pull_request
+
+    return summarize_pull_request(peer, task)
 
 
 def is_for_pull_request(peer: LocalPeer, task: Task) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from peer.coding.code.results import refresh_results
 from peer.coding.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
     USER_ORIGIN,
@@ -16,7 +17,7 @@ from peer.coding.tasks.storage.options import (
     TaskOrigin,
 )
 from peer.coding.tasks.submission.request import NewTask
-from peer.coding.tasks.syncing import refresh_results, start_worker_for
+from peer.coding.tasks.syncing import start_worker_for
 
 if TYPE_CHECKING:
     from peer.coding.tasks.submission.prepare import PreparedTasks

@@ -34,7 +34,8 @@ def report_work(
         hours: Number of hours to cover.
     """
     # `peer status` may load this module.
-    from peer.coding.tasks.syncing import refresh_results, sync_tasks
+    from peer.coding.code.results import refresh_results
+    from peer.coding.tasks.syncing import sync_tasks
     from peer.coding.tasks.views.report import build_report
     from peer.trust.governance.refresh import read_local_documents
 

@@ -12,24 +12,19 @@ from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING, Annotated
 
+from peer.coding.code.results import offer_results, refresh_results
 from peer.coding.tasks.formatting.tasks import format_task_details, format_task_list
-from peer.coding.tasks.policy.hooks import ResultHooks
 from peer.coding.tasks.progress.freshness import find_record_lag, format_lag
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.session_tasks import mark_seen_by_caller
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.transfers import TransferStore
-from peer.coding.tasks.syncing import (
-    offer_results,
-    refresh_results,
-    start_worker_for,
-    sync_tasks,
-)
+from peer.coding.tasks.syncing import start_worker_for, sync_tasks
 from peer.coding.tasks.views import tasks as views
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.home.caller import require_user
-from peer.home.extension_points import list_hooks
+from peer.home.text import Row
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
 from peer.interfaces.operation import CallerKind, Note, Result, operation
 from peer.interfaces.parameters import Id, Param, Text
@@ -108,9 +103,20 @@ def get_task(peer: LocalPeer, id: str, *, for_review: bool = False) -> TaskSumma
 
         details |= get_draft_details(peer, task)
     elif for_review and task.is_own and (is_unmerged(task) or task.state == "review"):
-        for hooks in list_hooks(ResultHooks):
-            details |= hooks.get_review_details(peer, task)
+        details |= _get_review_details(peer, task)
     return views.summarize_task(peer, task, details)
+
+
+def _get_review_details(peer: LocalPeer, task: Task) -> Row:
+    """Return the commit `messages` of an own result that awaits a review or a merge."""
+    if peer.home[MergeQueueStore].find(task.code.queue) is None:
+        return {}
+    from peer.coding.code.merging.commit_message import list_commit_messages
+
+    messages = []
+    with suppress(SomaError):  # The commits may not have arrived.
+        messages = [message.to_json() for message in list_commit_messages(peer, task)]
+    return {"messages": messages}
 
 
 @operation(

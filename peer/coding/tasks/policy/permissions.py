@@ -20,7 +20,6 @@ from collections.abc import Iterable, Sequence
 
 from peer.coding.tasks.lifecycle import transitions
 from peer.coding.tasks.lifecycle.methods import list_methods, uses_agent
-from peer.coding.tasks.policy.hooks import require_support
 from peer.coding.tasks.policy.provenance import (
     classify_for_tasks,
     get_calling_task,
@@ -249,8 +248,7 @@ def _find_refusal(peer: LocalPeer, task: Task) -> str:
 
 
 def _require_worker(peer: LocalPeer, task: Task) -> None:
-    """Raise UsageError if this machine cannot run a task, or takes none from its machine."""
-    require_support(task.options)
+    """Raise UsageError if this machine takes no tasks from a task's machine."""
     if refusal := _find_refusal(peer, task):
         raise UsageError(refusal)
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Literal, get_args
 
 from peer.bus.delivery.heartbeat_age import estimate_silence_ms
-from peer.coding.tasks.hooks import TaskHooks
+from peer.coding.forge.schedule import is_watching
 from peer.coding.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
 from peer.coding.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
 from peer.coding.tasks.progress.assess import (
@@ -31,7 +31,6 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.workspace.hints import list_task_hints
 from peer.home.clock import read_clock
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import JsonModel, format_duration
@@ -138,9 +137,8 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
     """Assess all work, except for recurring tasks and results that can wait for the morning."""
     if peer.home[TaskStore].has_active_task():
         return _make_status("local", "it runs or coordinates tasks")
-    for hooks in list_hooks(TaskHooks):
-        if (duty := hooks.describe_duty(peer)) and not peer.home.state.has(state_keys.HAS_LEFT):
-            return _make_status("local", duty)
+    if is_watching(peer.home.db) and not peer.home.state.has(state_keys.HAS_LEFT):
+        return _make_status("local", "it watches issues")
     tasks = [
         task
         for task in peer.home[TaskStore].list_by_state(OPEN_STATES)

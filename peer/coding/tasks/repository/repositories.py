@@ -15,9 +15,7 @@ from peer.coding.tasks.git.mirror import TaskMirror
 from peer.coding.tasks.git.rules import read_rules
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.git.working_tree import TreeSnapshot
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.lifecycle import merge_state
-from peer.coding.tasks.pull_requests import RemoteBase
 from peer.coding.tasks.repository.copies import list_copied_files
 from peer.coding.tasks.repository.locations import (
     belongs_to,
@@ -30,23 +28,10 @@ from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_records import MergeQueueState, RepositoryConfig
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
-
-
-def fetch_base(peer: LocalPeer, path: str, branch: str = "") -> RemoteBase:
-    """Fetch the base of a pull request, by default the counterpart of the current branch.
-
-    Raises:
-        SomaError: The remote cannot be read, or no extension opens pull requests.
-    """
-    for hooks in list_hooks(TaskHooks):
-        if base := hooks.fetch_base(peer, path, branch):
-            return base
-    raise UsageError("no installed extension opens pull requests", "merge the result yourself")
 
 
 def prepare_submission(
@@ -89,6 +74,8 @@ def prepare_submission(
     if commit:
         head = commit
     elif pull_request:
+        from peer.coding.forge.pull_requests.remote_base import fetch_base
+
         _, target, head = fetch_base(peer, path, branch)
     elif branch not in ("", "HEAD"):
         head = repository.resolve_branch(branch)

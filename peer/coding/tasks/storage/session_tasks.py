@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.bus.mail.hooks import MailHooks
 from peer.home.extension_points import list_hooks
+from peer.home.storage import Home
 from peer.home.storage.database import Store
 
 if TYPE_CHECKING:
@@ -102,6 +103,12 @@ class SessionTaskStore(Store):
         causes = self._db.read(f"SELECT {_CAUSE_SQL} FROM task")
         sessions = self._db.read("SELECT DISTINCT session_id FROM agent_task")
         return [row[0] for row in causes], [row[0] for row in sessions]
+
+
+def list_updates(home: Home, session_id: int | None = None) -> list[FinishedTask]:
+    """Return the finished tasks that one session, or else any, has not been shown, oldest first."""
+    tasks = home[SessionTaskStore].list_finished_tasks()
+    return [task for task in tasks if session_id in (None, task.session_id)]
 
 
 def record_submitted_task(peer: LocalPeer, task_id: str) -> None:

@@ -10,13 +10,11 @@ from peer.coding.tasks.lifecycle.evidence import derive_evidence
 from peer.coding.tasks.lifecycle.merge_records import recall_landing
 from peer.coding.tasks.policy import acceptance
 from peer.coding.tasks.policy.acceptance import Finding, encode_path
-from peer.coding.tasks.policy.hooks import ResultHooks
 from peer.coding.tasks.policy.user_review import list_shown_commits
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.commands import stage_command
 from peer.home.caller import require_user
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -45,11 +43,11 @@ def accept_results(
         HumanNeededError: The caller is an agent, or a result has changed since it was shown.
         UsageError: A path has no finding, or a task has nothing to accept.
     """
+    from peer.coding.code.merging.gate import list_findings
+
     require_user(peer.caller, "accept a result")
     tasks = [recall_landing(task) for task in tasks]
-    findings = [
-        item for hooks in list_hooks(ResultHooks) for item in hooks.list_findings(peer, tasks)
-    ]
+    findings = list_findings(peer, tasks)
     names = {spell(item.path): item.path for spell in (str, encode_path) for item in findings}
     patterns = {pattern: _list_covered(findings, pattern) for pattern in set(paths) - names.keys()}
     if unknown := [pattern for pattern, matches in patterns.items() if not matches]:

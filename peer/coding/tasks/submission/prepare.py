@@ -25,13 +25,11 @@ from peer.coding.tasks.equipment.selection import (
 )
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.git.working_tree import TreeSnapshot
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.coding.tasks.policy.confinement import describe_missing_confinement
 from peer.coding.tasks.policy.provenance import get_calling_task, list_readers
 from peer.coding.tasks.policy.workers import list_possible_workers
 from peer.coding.tasks.progress.assess import assess_tasks
-from peer.coding.tasks.repository.repositories import fetch_base
 from peer.coding.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
@@ -60,7 +58,6 @@ from peer.engines.selection.engines import get_engine
 from peer.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.engines.wire import Level
 from peer.home.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
 from peer.home.secrets import SecretDetector
@@ -305,14 +302,17 @@ def _require_present(peer: LocalPeer, options: TaskOptions) -> None:
 
 
 def _check_request(peer: LocalPeer, prepared: PreparedTasks) -> None:
-    """Refuse tasks that may not be published, or that another extension objects to."""
+    """Refuse tasks that cannot be published, while the user is there to provide a token."""
     requests = [task.options for task in prepared.tasks.values()]
     for options in requests:
         if options.pull_request:
             _validate_pull_request(peer, options, prepared)
-    if prepared.channel != "internal":
-        for hooks in list_hooks(TaskHooks):
-            prepared.warnings.extend(hooks.check_request(peer, requests, prepared.origin))
+    paths = {options.repo for options in requests if options.pull_request}
+    if paths and prepared.channel != "internal" and prepared.origin.forge is None:
+        from peer.coding.forge.pull_requests.remote_base import require_forge_access
+
+        for path in paths:
+            require_forge_access(peer, path)
 
 
 def _validate_pull_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:
@@ -453,6 +453,8 @@ def _list_warnings(
     options = task.options
     warnings: list[str | None] = []
     if options.pull_request and options.repo not in prepared.base_commits:
+        from peer.coding.forge.pull_requests.remote_base import fetch_base
+
         prepared.base_commits[options.repo] = fetch_base(peer, options.repo).commit
     if options.repo:
         warnings += _list_repository_warnings(task, prepared)

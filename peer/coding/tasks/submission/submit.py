@@ -27,7 +27,6 @@ from peer.coding.tasks.lifecycle.methods import find_skill, list_methods, uses_a
 from peer.coding.tasks.lifecycle.states import is_unaccepted
 from peer.coding.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
 from peer.coding.tasks.policy import permissions
-from peer.coding.tasks.policy.hooks import require_support
 from peer.coding.tasks.repository import copies, repositories
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
@@ -365,7 +364,6 @@ def _insert_task(
 def _validate_task(peer: LocalPeer, task: NewTask, options: TaskOptions, origin: TaskOrigin) -> str:
     """Return the validated text of a new task with its completed options, or raise UsageError."""
     text, method = task.text, task.method
-    require_support(options)
     if not 0 <= task.priority <= 4:
         raise UsageError(f"invalid priority {task.priority}; use 0 (most urgent) to 4")
     if task.after and options.every:

@@ -61,7 +61,7 @@ def add_tools(toolbox: Toolbox) -> None:
     """Add the tools that the agent of the attempt in PEER_TASK is allowed to use.
 
     That variable has the form `address/task_id:attempt_number`. The toolbox gets a runner for the
-    task's owner, which refuses every call after the attempt, also of other extensions' tools.
+    task's owner, which refuses every call after the attempt, also of tools that others add.
     """
     toolbox.name = os.environ[TASK_VARIABLE]
     toolbox.instructions = INSTRUCTIONS + toolbox.instructions

@@ -14,7 +14,6 @@ from __future__ import annotations
 from peer.bus.delivery import pushes
 from peer.bus.mail.updates import send_update
 from peer.coding.tasks.budgets.limits import get_portion
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.lifecycle import faults, leases, transitions
 from peer.coding.tasks.lifecycle.context_files import (
     collect_context_files,
@@ -32,10 +31,10 @@ from peer.coding.tasks.wire.task_messages import (
     SharedMetadata,
     TaskState,
 )
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment
@@ -196,13 +195,13 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
 
 
 def _add_context(peer: LocalPeer, task: Task, message: TaskState, *, may_embed: bool) -> TaskState:
-    """Add the context files of other extensions to a message that assigns a task."""
+    """Add to a pool worker's assignment the context that it cannot read without a cluster key."""
     assignment = message.assignment
-    if assignment is None:
+    if assignment is None or not is_pool_worker(task.assignee or ""):
         return message
-    texts = dict(assignment.context_files)
-    for hooks in list_hooks(TaskHooks):
-        texts |= hooks.collect_context(peer, task, may_embed=may_embed)
+    from peer.coding.pools.insights import collect_pool_context
+
+    texts = {**assignment.context_files, **collect_pool_context(peer, task, may_embed=may_embed)}
     return replace(message, assignment=replace(assignment, context_files=texts))
 
 

@@ -7,8 +7,10 @@ command that shows them.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from peer.agents.status import summarize_turns
+from peer.coding.code.results import refresh_results
 from peer.coding.tasks.git.path_text import format_paths
 from peer.coding.tasks.lifecycle.evidence import (
     derive_evidence,
@@ -24,10 +26,10 @@ from peer.coding.tasks.lifecycle.merge_records import (
     is_stranded,
 )
 from peer.coding.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
-from peer.coding.tasks.policy.hooks import ResultHooks
 from peer.coding.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.coding.tasks.progress.freshness import find_commit_lag, find_record_lag, format_lag
 from peer.coding.tasks.storage.events import EventStore
+from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.views.progress import summarize_incidents
 from peer.coding.tasks.views.questions import is_awaiting_user
@@ -41,7 +43,6 @@ from peer.coding.tasks.views.results import (
 from peer.coding.tasks.views.task_details import get_check_result
 from peer.coding.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
 from peer.home.action_item import ActionItem
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.sections import Entry, Section, format_entries
 from peer.home.text import (
@@ -59,6 +60,7 @@ from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.models import ActivityEntry
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS
+from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
 MAX_SECTION_ENTRIES = 8
@@ -249,15 +251,31 @@ def _describe_ready_task(task: Row) -> Entry:
     return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))
 
 
+def _measure_changes(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, Row]:
+    """Count the changed files and lines by task ID, and record the gate's findings."""
+    from peer.coding.code.merging.diff import read_task_diff
+    from peer.coding.code.merging.gate import list_findings
+
+    rows: dict[str, Row] = {}
+    for task in tasks:
+        with suppress(SomaError):  # A report is needed even if a repository is unusable.
+            list_findings(peer, [task])
+            files = read_task_diff(peer, task, with_patches=False).files
+            rows[task.id] = {
+                "files": len(files),
+                "added": sum(file.added for file in files),
+                "removed": sum(file.removed for file in files),
+            }
+    return rows
+
+
 def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     tasks = [
         task
         for task in filter(is_awaiting_user, filter(is_unmerged, list_open_results(peer)))
         if not (is_stranded(peer, task) or is_for_pull_request(peer, task))  # These have items.
     ]
-    changes: dict[str, Row] = {}
-    for hooks in list_hooks(ResultHooks) if with_changes and tasks else ():
-        changes |= hooks.measure_changes(peer, tasks)
+    changes = _measure_changes(peer, tasks) if with_changes and tasks else {}
     for task in tasks:
         check = get_check_result(task)
         micro_usd = sum(
@@ -317,8 +335,8 @@ def build_report(
     """
     lag = sync_warning or find_record_lag(peer)  # A tick may catch up after the tasks are read.
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
-    for hooks in list_hooks(ResultHooks) if with_changes else ():
-        hooks.refresh(peer, may_move=False)
+    if with_changes:
+        refresh_results(peer, may_move=False)
     unmerged = [*_list_unmerged_rows(peer, with_changes)]  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]

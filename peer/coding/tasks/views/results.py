@@ -10,10 +10,8 @@ from typing import Literal
 
 from peer.coding.tasks.lifecycle.merge_state import is_left_behind
 from peer.coding.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
-from peer.coding.tasks.policy.hooks import ResultHooks
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.validation import parse_label
 
@@ -54,8 +52,9 @@ def list_gated_paths(peer: LocalPeer, task: Task) -> list[str]:
         return []
     if (paths := list_unaccepted_paths(peer, task)) is not None:
         return paths
-    changed = task.result_metadata.changed or ()
-    return [path for hooks in list_hooks(ResultHooks) for path in hooks.filter_gated_paths(changed)]
+    from peer.coding.code.merging.self_running import classify_name
+
+    return list(filter(classify_name, task.result_metadata.changed or ()))
 
 
 def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]]:

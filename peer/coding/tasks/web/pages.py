@@ -53,11 +53,9 @@ PAGES = Pages(
     menu=(("/tasks", "Tasks"),),
     pages={
         "/tasks": task_list.build_task_list_page,
-        "/tasks/{id}": tasks.build_task_page,
     },
     forms={
         "/do": tasks.submit_task,
-        "/tasks/{id}/{action}": tasks.control_task,
     },
     filters={"evidence": describe_evidence},
     parts={"team.headline": "team_work.html"},

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import NamedTuple
 
+from peer.coding.code.web.merging import load_merge_run
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.tasks import (
@@ -48,6 +49,7 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
         "sections": sections.items(),
         "is_incomplete": len(recent) == MAX_LISTED_TASKS,
         "targets": list_targets(peer, peer.peers()),
+        "run": load_merge_run(peer),
     }
     pending = count_tasks(peer.local, False, "")
     return Page("tasks.html", "Tasks", f"{format_count(pending, 'pending task')}.", values)

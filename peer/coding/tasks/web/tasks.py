@@ -1,18 +1,14 @@
-"""The dashboard's page and forms for one task."""
+"""The form that submits a task, and the values for the page of one task."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import cast
 
 from peer.coding.tasks.dispatch.assignee import holds_attempt
 from peer.coding.tasks.lifecycle.methods import uses_agent
 from peer.coding.tasks.operations.do import submit_request
-from peer.coding.tasks.operations.task import (
-    accept_results,
-    get_task,
-)
 from peer.coding.tasks.policy.user_review import list_shown_commits
 from peer.coding.tasks.progress.start import assess_start
 from peer.coding.tasks.storage.options import TaskOptions
@@ -28,8 +24,7 @@ from peer.home.storage.paths import expand_user_path
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import filters
-from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
-from peer.interfaces.web.operation_forms import submit_form
+from peer.interfaces.web.models import Form, FormResult, Page, require_form_text
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
 from peer.trust.policy import list_own_machines
@@ -53,12 +48,6 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
         *((f"squad:{squad}", f"Squad {squad}") for squad in sorted(squads)),
         *((f"peer:{name}", name) for name in sorted(names)),
     ]
-
-
-def build_task_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of one task, with its question, result and log."""
-    result_id = identify_result(peer, request.path["id"])
-    return describe_task(peer, get_task(peer.local, request.path["id"], for_review=True), result_id)
 
 
 def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
@@ -109,39 +98,6 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         notes = "; ".join("\n".join(warnings).splitlines())
         message += f" Note: {notes}."
     return FormResult(f"/tasks/{task.id}", message, "peer do TEXT")
-
-
-def _accept_result(peer: Peer, task_id: str, form: Form) -> str:
-    """Accept the result that a form names, but none of its findings. Return the command."""
-    require_shown_result(peer, task_id, form)
-    accept_results(peer.local, [task_id], shown=())
-    return f"peer task accept {task_id[:8]}"
-
-
-def control_task(
-    peer: Peer,
-    form: Form,
-    id: str,
-    action: str,
-    accept: Callable[[Peer, str, Form], str] = _accept_result,
-) -> FormResult:
-    """Handle the form that applies a `peer task` subcommand to a task.
-
-    Args:
-        peer: The local peer.
-        form: The submitted fields, which are named after the operation's parameters.
-        id: The task's id.
-        action: The verb of the command.
-        accept: Accepts a result, and returns the equivalent command.
-    """
-    if action != "accept":
-        return submit_form(peer, {**form, "id": id, "next": f"/tasks/{id}"}, f"task/{action}")
-    command = accept(peer, peer.home[TaskStore].get(id).id, form)
-    task = get_task(peer.local, id)
-    message = "The result was accepted."
-    if task.pending_action:
-        message = f"The command was sent to {task.coordinator}, which coordinates the task."
-    return FormResult(f"/tasks/{id}", message, command)
 
 
 def identify_result(peer: Peer, task_id: str) -> str:

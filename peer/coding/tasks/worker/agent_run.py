@@ -28,7 +28,6 @@ from peer.coding.tasks.views.task_notes import format_note, is_from_submitter
 from peer.coding.tasks.wire.tasks import Lifecycle
 from peer.coding.tasks.worker.attempt import Attempt
 from peer.coding.tasks.worker.equipment import EquipmentError, install_equipment
-from peer.coding.tasks.worker.hooks import AttemptHooks
 from peer.coding.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.engines.acp.permissions import collect_answers
 from peer.engines.api.engine import ApiEngine
@@ -49,7 +48,6 @@ from peer.engines.selection.status import ALL_PAUSED_REASON
 from peer.engines.selection.usage_windows import get_reserve_pause
 from peer.engines.settings import WORK
 from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.processes.departure import is_departing
@@ -137,6 +135,8 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
         sandbox: Sandbox | None,
         scan_output: Callable[[str], None],
     ) -> None:
+        from peer.coding.delegation.insights import TaskInsights
+
         self.is_engine_paused = False
         self._sandbox = sandbox
         self._scan_output = scan_output
@@ -165,8 +165,8 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
             for task in self._peer.home[TaskStore].list_ancestry(attempt.task)
         )
         self._reserve_reason = ""
-        followers = (hooks.follow_tool_calls(attempt) for hooks in list_hooks(AttemptHooks))
-        self._followers = list(filter(None, followers))
+        insights = TaskInsights(attempt)
+        self._insights = insights if insights.is_enabled else None
         self._permission_answers: dict[str, bool] = {}
         with self._peer.home.transaction():
             now_ms = self._peer.clock.wall_ms()
@@ -268,8 +268,8 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
         """Answer a hook, and keep the user's reserve after each tool call."""
         if event.hook_input and isinstance(self.engine, HookedEngine):
             call = parse_object(event.hook_input)
-            comments = filter(None, [follow(call) for follow in self._followers])
-            self.write(self.engine.encode_hook_reply(call, join_sections([*comments])))
+            comment = self._insights.answer_hook(call) if self._insights else ""
+            self.write(self.engine.encode_hook_reply(call, comment))
         if event.calls < 0 and not (event.ended or self.is_in_tool_call):
             self._pause_for_reserve()
 
@@ -344,7 +344,7 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
             sandbox=self._sandbox,
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
             may_use_personal_files=may_use_personal_files(peer, task),
-            has_hooks=bool(self._followers),
+            has_hooks=self._insights is not None,
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
             spent_tokens=self.session.tokens + self.tokens,

@@ -68,8 +68,8 @@ MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
 class Attempt:
     """The resources for running one attempt of a task on the local machine.
 
-    Its workspace is a plain directory, which needs no preparation and is not saved. For any other
-    kind, `AttemptHooks` selects a subclass.
+    Its workspace is a plain directory, which needs no preparation and is not saved. A task with a
+    repository gets the subclass `RepositoryAttempt`.
 
     Attributes:
         peer: The local peer.

@@ -16,6 +16,7 @@ from functools import partial
 
 from peer.bus.mail.updates import flush_outbox
 from peer.channels.scan import is_scan_due
+from peer.coding.forge.schedule import is_poll_due
 from peer.coding.tasks.budgets import limits
 from peer.coding.tasks.dispatch import assign, assignee
 from peer.coding.tasks.dispatch.launcher import (
@@ -28,7 +29,6 @@ from peer.coding.tasks.dispatch.launcher import (
     update_inhibitor,
 )
 from peer.coding.tasks.dispatch.shell_logins import wait_with_login
-from peer.coding.tasks.hooks import TaskHooks
 from peer.coding.tasks.learning import feedback, lessons
 from peer.coding.tasks.lifecycle import faults, merge_state, transitions
 from peer.coding.tasks.lifecycle.incidents import record_incident
@@ -40,18 +40,20 @@ from peer.coding.tasks.state_keys import RESUMED_LEASES
 from peer.coding.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.coding.tasks.storage.slots import list_worker_slots
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.storage.worker_files import WAITING_LOCK, slot_lock_name
+from peer.coding.tasks.storage.worker_files import (
+    WAITING_LOCK,
+    list_open_workspaces,
+    slot_lock_name,
+)
 from peer.coding.tasks.submission import submit
 from peer.coding.tasks.transfer import artifacts
 from peer.coding.tasks.turns.supervision import stop_with_agent
 from peer.coding.tasks.worker.attempt import format_attempt_id
 from peer.coding.tasks.worker.fault_handling import repeat_after_faults
-from peer.coding.tasks.worker.hooks import AttemptHooks
 from peer.coding.tasks.worker.merge_thread import MergeQueueThread
 from peer.coding.tasks.worker.orphans import clean_up_attempts
 from peer.home import lock
 from peer.home.clock import sleep_ms
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.processes.departure import DEPARTURE_REASON, is_departing
@@ -114,15 +116,19 @@ def _run_until_idle(
         faults.review_fault(peer)
         recover_orphaned_tasks(peer)
         artifacts.unpack_all(peer)
-        for task_hooks in list_hooks(TaskHooks):
-            task_hooks.run_jobs(peer)
+        if is_poll_due(peer):  # A poll may add or cancel tasks, so it precedes their dispatch.
+            from peer.coding.forge.polling.poll import poll_forges
+
+            poll_forges(peer)
         _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
         merge_thread.wake()
         _notify_user(peer)
-        for hooks in list_hooks(AttemptHooks):
-            hooks.release_workspaces(peer)
+        if list_open_workspaces(peer):
+            from peer.coding.code.workspace.cleanup import release_workspaces
+
+            release_workspaces(peer)
         if merge_thread.is_busy:
             update_inhibitor(peer, inhibitor)
         if merge_thread.wait_for_step():

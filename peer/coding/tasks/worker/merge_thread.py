@@ -8,8 +8,6 @@ from threading import Condition
 
 from peer.bus.health.crash_log import log_crash
 from peer.coding.tasks.dispatch.launcher import list_free_merge_queues, start_parallel_worker
-from peer.coding.tasks.worker.hooks import AttemptHooks
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 
 
@@ -83,10 +81,9 @@ class MergeQueueThread:
             peer = open_peer(self._peer.folder or "", self._peer.identity, clock=self._peer.clock)
             try:
                 while self._wait_for_work():
-                    for hooks in list_hooks(AttemptHooks):
-                        hooks.integrate_results(
-                            peer, lambda: self._end_step(peer), lambda: self._is_stopping
-                        )
+                    from peer.coding.code.queue.merge_queue import run_merge_queues
+
+                    run_merge_queues(peer, lambda: self._end_step(peer), lambda: self._is_stopping)
             finally:
                 peer.home.close()
         finally:

@@ -23,7 +23,6 @@ from peer.coding.tasks.wire.tasks import AGENT, SHELL, parse_sleep_seconds
 from peer.coding.tasks.worker.agent_run import run_agent
 from peer.coding.tasks.worker.attempt import Attempt, follow_output, open_attempt
 from peer.coding.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
-from peer.coding.tasks.worker.hooks import AttemptHooks
 from peer.coding.tasks.worker.work import run_and_save
 from peer.engines.json_fields import clean_text
 from peer.engines.sandbox.policy import Sandbox
@@ -31,7 +30,6 @@ from peer.engines.sandbox.probe import update_sandbox_problem
 from peer.engines.sandbox.refusals import build_policy_refusal
 from peer.home.clock import sleep_ms
 from peer.home.config.settings import load_settings
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import is_departing
 from peer.home.text import one_line
@@ -239,5 +237,9 @@ def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
 
 
 def _select_attempt_class(task: Task) -> type[Attempt]:
-    classes = (hooks.select_attempt_class(task) for hooks in list_hooks(AttemptHooks))
-    return next(filter(None, classes), Attempt)
+    """Give a task with a repository a checkout, and any other a plain directory."""
+    if not task.options.repo:
+        return Attempt
+    from peer.coding.code.attempts.attempt import RepositoryAttempt
+
+    return RepositoryAttempt

@@ -1,18 +1,17 @@
-"""Clean up after all dead workers, including their part in other extensions."""
+"""Clean up after all dead workers, including the checks that they have started."""
 
 from __future__ import annotations
 
 import os
 
+from peer.coding.code.workspace.check_slots import clean_up_checks
 from peer.coding.tasks.storage.worker_files import (
     ATTEMPT_LOCK,
     list_open_attempts,
 )
 from peer.coding.tasks.task_paths import get_task_dir
-from peer.coding.tasks.worker.hooks import AttemptHooks
 from peer.coding.tasks.worker.open_attempts import clear_orphans
 from peer.home import lock
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 
 
@@ -23,5 +22,4 @@ def clean_up_attempts(peer: LocalPeer) -> None:
         with lock.try_acquire(folder if os.path.isdir(folder) else None, ATTEMPT_LOCK) as is_free:
             if is_free:
                 clear_orphans(peer, task_id)
-    for hooks in list_hooks(AttemptHooks):
-        hooks.clean_up(peer)
+    clean_up_checks(peer)

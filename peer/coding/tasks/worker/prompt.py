@@ -30,19 +30,17 @@ from peer.coding.tasks.storage.rows import AgentRun
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.sync import TaskSyncStore
 from peer.coding.tasks.submission.agent_plan import MAX_AGENT_PLAN_TASKS, MAX_DRAFT_BYTES
-from peer.coding.tasks.task_paths import FILES
+from peer.coding.tasks.task_paths import CONVERSATION, FILES
 from peer.coding.tasks.views.task_notes import LIMITS_REMINDER, format_note
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.coding.tasks.worker.equipment import describe_equipment
-from peer.coding.tasks.worker.hooks import AttemptHooks, PromptPlace
 from peer.engines.interface.transcript import (
     TranscriptEntry,
     read_transcript,
     summarize_call,
 )
 from peer.engines.skill_format import DIRECTORY_PLACEHOLDER
-from peer.home.extension_points import list_hooks
 from peer.home.text import truncate
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
 from peer.trust.governance.squads import is_pool_worker
@@ -199,10 +197,8 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         )
         yield f"{heading}\n{quote_request(task.text)}"
     yield from _describe_inputs(attempt, has_tools)
-    yield from _extend(attempt, "workspace", has_tools)
-    yield from describe_equipment(attempt)
-    yield from _extend(attempt, "commands", has_tools)
-    yield from _extend(attempt, "knowledge", has_tools)
+    yield from _describe_work(attempt, has_tools)
+    yield from _describe_knowledge(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     failure = _FAILURE_WITH_TOOL if has_tools else _FAILURE_WITH_OUTPUT
@@ -220,7 +216,7 @@ def _describe_inputs(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield from _describe_charter(attempt)
     if attempt.skill is not None:
         yield _describe_skill(attempt, attempt.skill)
-    yield from _describe_input_files(attempt, has_tools)
+    yield from _describe_input_files(attempt)
     yield from _describe_context_files(attempt)
 
 
@@ -239,14 +235,14 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     yield f"{_REVIEW} {LIMITS_REMINDER}\n{quote_untrusted(task.text)}"
     yield from _describe_charter(attempt)
-    yield from _describe_input_files(attempt, has_tools)
+    yield from _describe_input_files(attempt)
     if task.options.files:
         yield f"The author produced those whose names start with `{RESULT_FILE_PREFIX}`."
     yield from _describe_context_files(attempt)
     if task.options.repo:
         yield _REVIEW_REPOSITORY.format(os.path.join(attempt.inputs_directory, REVIEWED_DIFF))
     yield from describe_equipment(attempt)
-    yield from _extend(attempt, "knowledge", has_tools)
+    yield from _describe_knowledge(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield f"{_NO_QUESTIONS} {_REVIEW_CLOSING}"
@@ -261,7 +257,7 @@ def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         if check := queue.state.config.check:
             yield f"Every change must also pass the repository's check:\n{quote_untrusted(check)}"
     yield from describe_equipment(attempt)
-    yield from _extend(attempt, "knowledge", has_tools)
+    yield from _describe_knowledge(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield _PLAN_FORMAT
@@ -273,17 +269,32 @@ def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     )
 
 
-def _describe_input_files(attempt: Attempt, has_tools: bool) -> Iterator[str]:
+def _describe_input_files(attempt: Attempt) -> Iterator[str]:
     if files := attempt.task.options.files:
         directory = os.path.join(attempt.inputs_directory, FILES)
         names = quote_untrusted("\n".join(files))
         yield f"These files for the task are in {directory}:\n{names}"
-    yield from _extend(attempt, "inputs", has_tools)
+    if attempt.task.origin.is_handoff:
+        from peer.coding.handoff.prompt import describe_conversation
+
+        yield describe_conversation(os.path.join(attempt.inputs_directory, FILES, CONVERSATION))
 
 
-def _extend(attempt: Attempt, place: PromptPlace, has_tools: bool) -> Iterator[str]:
-    for hooks in list_hooks(AttemptHooks):
-        yield from hooks.extend_prompt(attempt, place, has_tools=has_tools)
+def _describe_work(attempt: Attempt, has_tools: bool) -> Iterator[str]:
+    """Describe the private clone if there is one, the equipment, the setup and the checks."""
+    from peer.coding.code.attempts.prompt import describe_commands, describe_repository
+
+    if attempt.task.options.repo:
+        yield from describe_repository(attempt, has_tools)
+    yield from describe_equipment(attempt)
+    yield from describe_commands(attempt)
+
+
+def _describe_knowledge(attempt: Attempt, has_tools: bool) -> Iterator[str]:
+    """Quote the team's rules, and the insights that match the task."""
+    from peer.coding.delegation.insights import describe_insights
+
+    yield from describe_insights(attempt, has_tools)
 
 
 def _describe_skill(attempt: Attempt, skill: Skill) -> str:

@@ -24,6 +24,7 @@ _OPTIONS_OF_DO = (
     examples=['peer task plan "Add discount codes" --attach spec.md'],
 )
 @text_options
+@do.PULL_REQUEST_OPTION
 def request_plan(invocation: Invocation, **values: Any) -> None:
     """Have an agent split TEXT into tasks for you to accept.
 

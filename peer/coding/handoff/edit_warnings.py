@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from peer.coding.handoff.queries import OPEN_HANDOFFS
 from peer.coding.lessons.storage.shown_insights import ShownInsightStore
-from peer.coding.sessions.runtime.hooks import SessionHooks
 
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
@@ -19,21 +18,18 @@ _WARNING = (
 )
 
 
-class HandoffSessionHooks(SessionHooks):
-    """The warnings and advice about handoffs."""
+def warn_about_trees(peer: LocalPeer, roots: Iterable[str], conversation: str | None = None) -> str:
+    """Return a warning, or "", at each prompt and at a conversation's first edit.
 
-    def warn_about_trees(
-        self, peer: LocalPeer, roots: Iterable[str], conversation: str | None = None
-    ) -> str:
-        """Warn at each prompt, and at a conversation's first edit."""
-        for task_id in filter(None, (_find_handoff_id(peer, root) for root in roots)):
-            if conversation is None or _record_warning(peer, conversation, task_id):
-                return _WARNING.format(task_id[:8])
-        return ""
-
-    def suggest_continuation(self, name: str | None) -> str:
-        """Suggest handing the session off."""
-        return f"peer handoff --session {name}" if name else "peer handoff"
+    Args:
+        peer: The local peer.
+        roots: The top directories of the working trees.
+        conversation: For an edit, identifies the model's context. None at a user's prompt.
+    """
+    for task_id in filter(None, (_find_handoff_id(peer, root) for root in roots)):
+        if conversation is None or _record_warning(peer, conversation, task_id):
+            return _WARNING.format(task_id[:8])
+    return ""
 
 
 def _record_warning(peer: LocalPeer, conversation: str, task_id: str) -> bool:
