@@ -125,7 +125,8 @@ class PeerCommand(click.Command):
 
     It also enforces the restrictions on agents, and adds the given options to any commands
     suggested in an error message. `examples` are the command lines that end its help. An agent may
-    run it if `callers` contains `agent`.
+    run it if `callers` contains `agent`. Otherwise its refusal repeats those of the given flags
+    that are among `essential_flags`, because they change what the user has to run.
     """
 
     def __init__(
@@ -134,12 +135,14 @@ class PeerCommand(click.Command):
         *,
         examples: Sequence[str],
         callers: Collection[str] = (),
+        essential_flags: Collection[str] = (),
         **attributes: Any,
     ) -> None:
         super().__init__(name, epilog=format_examples(*examples), **attributes)
         self.callers = callers
         self._examples = [*examples]
-        self.extras: list[ExtraOptions] = []
+        self.essential_flags = {*essential_flags}
+        self._extras: list[ExtraOptions] = []
         self._own_param_count = len(self.params)
         self._function = self.callback
         self.params += [*make_common_options(), make_help_option()]
@@ -149,9 +152,10 @@ class PeerCommand(click.Command):
     def extend(self, extra: ExtraOptions) -> None:
         """Add an extension's options with their help, unless the command has them already."""
         assert extra.callback is not None
-        if extra in self.extras:
+        if extra in self._extras:
             return
-        self.extras.append(extra)
+        self._extras.append(extra)
+        self.essential_flags.update(param.opts[0] for param in extra.params)
         self.params[self._own_param_count : self._own_param_count] = extra.params
         self._own_param_count += len(extra.params)
         self._examples += extra.examples
@@ -285,9 +289,12 @@ def _check_agent_access(agent: str, task: str) -> None:
         return
     assert isinstance(context.command, PeerCommand)
     if "agent" not in context.command.callers:
-        # An extension's flag can change what the command does, so the user needs it too.
-        extras = (param for extra in context.command.extras for param in extra.params)
-        flags = [param.opts[0] for param in extras if context.params.get(str(param.name)) is True]
+        flags = [
+            param.opts[0]
+            for param in context.command.params
+            if param.opts[0] in context.command.essential_flags
+            and context.params.get(str(param.name)) is True
+        ]
         program = [] if TURN_COMMAND_KEY in context.meta else ["peer"]  # It is not a suggestion.
         command = " ".join([*program, command_path, *flags])
         raise HumanNeededError(

@@ -31,7 +31,9 @@ _ALTERNATIVES = (
 
 
 @group.command(
-    "merge", examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"]
+    "merge",
+    examples=["peer task merge", "peer task merge k3vab2c7", "peer task merge --pr"],
+    essential_flags=("--pr",),
 )
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option(

@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from peer.coding.handoff.edit_warnings import warn_about_trees
 from peer.coding.lessons.learning import REQUEST_PREFIX
 from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.lessons.triggers.tool_calls import read_outcome
@@ -269,6 +268,8 @@ def _process_new_knowledge(peer: Peer) -> None:
 
 def _handle_prompt(call: HookCall) -> HookResponse:
     """Begin a turn: confirm the wake-up that caused it, or add insights and a reminder."""
+    from peer.coding.handoff.edit_warnings import warn_about_trees
+
     prompt = call.waker.read_hook_prompt(call.payload)
     if call.is_scripted or call.is_subagent:
         return HookResponse(
@@ -429,6 +430,8 @@ def _check_edits(call: HookCall) -> str:
     arguments = payload.get("tool_input")
     if call.event in EDIT_EVENTS and isinstance(arguments, dict) and "PEER_TASK" not in os.environ:
         # A subagent does not see the warnings that its parent received.
+        from peer.coding.handoff.edit_warnings import warn_about_trees
+
         conversation = ascii((payload.get("session_id"), payload.get("agent_id")))
         with _best_effort(call.peer, "check the edited working trees"):
             files = list_edited_files(payload.get("tool_name"), arguments, payload.get("cwd"))
