@@ -324,13 +324,12 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
     project_modules = {
         name for name in loaded if name.startswith(("peer", "soma_protocol", "soma_registry"))
     }
-    # The search for the fast command reads this manifest first, if it is installed.
-    assert project_modules - {"peer.coding.tasks"} == {
+    assert project_modules == {
         "peer",
         "peer.home",
         "peer.home.agent_access",
         "peer.home.manifest",
-        "peer.extensions",
+        "peer.coding",
         "peer.engines",
         "peer.coding.sessions",
         "peer.coding.sessions.hooks",

@@ -8,7 +8,6 @@ from typing import NamedTuple, NoReturn, cast
 
 import click
 
-from peer.channels.notifier_exchange import find_notifiers
 from peer.coding.tasks.formatting.tasks import describe_task_state
 from peer.coding.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.coding.tasks.storage.store import TaskStore
@@ -150,6 +149,8 @@ def _describe_start(
     peer: LocalPeer, ids: Sequence[str], status: StartStatus
 ) -> tuple[Row, list[str]]:
     """Return the JSON fields about the start of tasks, and the notes on notifications."""
+    from peer.channels.notifier_exchange import find_notifiers
+
     tasks = [*map(peer.home[TaskStore].get, ids)]
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
     notifiers = find_notifiers(peer)

@@ -11,7 +11,6 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from peer.bus.mail.updates import send_update
-from peer.channels.notifier_exchange import publish_state
 from peer.coding.tasks.lifecycle import faults, updates
 from peer.coding.tasks.lifecycle.states import is_unaccepted
 from peer.coding.tasks.policy.notifiers import choose_notifiers
@@ -107,6 +106,8 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             artifacts.needs_packing(peer, task, "submission") for task in tasks
         ):
             continue
+        from peer.channels.notifier_exchange import publish_state
+
         try:
             recipients += publish_state(peer)
             if _send_batch(peer, coordinator, tasks):

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from peer.channels.notifier_exchange import Notifiers
 from peer.coding.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel
 from peer.trust.members import is_own_machine, is_steward, is_unowned
 from soma_protocol.records import record
+
+if TYPE_CHECKING:
+    from peer.channels.notifier_exchange import Notifiers
 
 
 @record
