@@ -11,12 +11,8 @@
     files       open flags, permission bits and durable writes
     deletion    deleting an untrusted directory tree; see also `temporary`
     system      the current user, the data directory and the boot id
-<<<<<<< HEAD
-    web         listening sockets and the browser; see also `unix_sockets`
-    networks    the networks of this machine's interfaces
-=======
     web         listening sockets and the browser; see also `unix_sockets` and `relay`
->>>>>>> 8b764073f (agents: serve a turn's tools from its own process, without the MCP SDK)
+    networks    the networks of this machine's interfaces
     drives      the file system type of a path
 
 `job_objects` serves `process_trees` on Windows. `workspace_tools` has the API agent's tools.
