@@ -6,13 +6,18 @@ the system's scheduler, which tests must not change. Agents are shell scripts.
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+import re
+import subprocess
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
+from peer.home.storage import open_home_in
+from tests.support import homes
+from tests.support.bots.server import LocalServer
 from tests.support.daemon_process import DaemonProcess
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
+from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 from tests.support.processes import end_processes, find_processes
 from tests.support.repositories import run_git
 
@@ -90,3 +95,22 @@ def add_agent(account: Account, name: str, *options: str, **files: str) -> Path:
         (directory / file_name.replace("_", ".")).write_text(text)
     account("agent", "add", name, str(directory), *options, "--yes")
     return directory
+
+
+def pair_phone(machine: Account, phone: LocalServer) -> None:
+    """Connect a machine to a stand-in for a chat service, with the code that it prints."""
+    service, log = phone.account.service, machine.base / "pairing"
+    (machine.base / "token").write_text(phone.account.token)
+    machine("config", "set", f"{service}.url", phone.account.url)
+    with log.open("w") as output:
+        streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+        process = machine.start("config", "connect", service, "--file", "token", **streams)
+    phone.type(wait_until(lambda: re.findall(r"pair-\w+", log.read_text()), log.read_text)[0])
+    assert process.wait(WAIT_TIMEOUT_S) == 0, log.read_text()
+
+
+def make_routine_due(machine: Account, agent: str, routine: str) -> None:
+    """Move a routine's next slot into the past, since real processes use the real clock."""
+    [folder] = machine.directory.glob(f"**/peers/{agent}.*")
+    with closing(open_home_in(str(folder))) as home:
+        homes.make_routine_due(home, routine)

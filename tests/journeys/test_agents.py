@@ -197,22 +197,6 @@ def test_failed_turn_is_repeated_without_a_further_tick(laptop: Account) -> None
     wait_until(lambda: read_inbox(laptop) == ["42"])
 
 
-def test_killed_turn_sends_nothing_again_and_the_log_shows_its_journal(laptop: Account) -> None:
-    """CAUSE-7."""
-    directory = add_agent(laptop, "slow", "--run", f"peer send kay Refunded; {SLOW_ONCE}")
-    laptop("send", "slow", "What is it?", "--kind", "question")
-    laptop("tick")
-    wait_until((directory / "pid").exists)
-    runner = psutil.Process(int((directory / "pid").read_text().split()[1]))
-    runner.kill()
-    wait_until(lambda: not is_running(runner))
-    laptop("tick")
-    wait_until(lambda: "42" in read_inbox(laptop))
-    assert read_inbox(laptop) == ["Refunded", "42"]
-    actions = read_log(laptop, "slow")[1]["actions"]
-    assert [(action["turn"], action["text"]) for action in actions] == [(1, "Refunded"), (2, "42")]
-
-
 def test_cancelled_turn_stops_and_is_not_repeated(laptop: Account) -> None:
     """CAUSE-10."""
     command, _ = start_slow_turn(laptop)

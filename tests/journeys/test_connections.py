@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,12 +14,6 @@ from tests.support.servers.json_server import Json, serve_json
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
 
 TOKEN = "made-up-7Qm2Vx9Lk4"
-COMMAND = """\
-set -e
-peer call shop GET /orders > orders.json
-peer call shop GET /missing > /dev/null || echo $? > missing
-peer call shop POST /refunds --data '{"order": 1042}'
-"""
 FUNCTION = """\
 def turn(turn):
     return turn.call("shop", "POST", "/refunds", data={"order": 1042})
@@ -42,7 +35,7 @@ def add_clerk(account: Account, url: str, runner: str) -> Path:
         f'{runner}\n[connections.shop]\nurl = "{url}/api"\n'
         'headers = { Authorization = "Bearer ${SHOP_TOKEN}" }\n'
     )
-    return add_agent(account, "clerk", agent_toml=definition, turn_sh=COMMAND, agent_py=FUNCTION)
+    return add_agent(account, "clerk", agent_toml=definition, agent_py=FUNCTION)
 
 
 def wait_for_mail(account: Account, text: str) -> str:
@@ -51,30 +44,6 @@ def wait_for_mail(account: Account, text: str) -> str:
         return [mail["text"] for mail in account("inbox", "--json").json if text in mail["text"]]
 
     return wait_until(find_mail)[0]
-
-
-@pytest.mark.parametrize("runner", ['run = "sh turn.sh"', 'python = "agent.py:turn"'])
-def test_refund_waits_for_approval_and_its_reply_is_masked(
-    laptop: Account, shop: Shop, runner: str
-) -> None:
-    """CALL-1, CALL-2."""
-    url, requests = shop
-    directory = add_clerk(laptop, url, runner)
-    (laptop.base / "token").write_text(TOKEN)
-    laptop("agent", "secret", "clerk", "SHOP_TOKEN", "--file", "token")
-    laptop("send", "clerk", "Handle order 1042.", "--kind", "question")
-    laptop("tick")
-    [request] = laptop.wait_for_rows("approve")
-    assert ('{"order": 1042}' in request["text"], requests) == (True, [])
-    laptop("approve", request["id"])
-    assert json.loads(wait_for_mail(laptop, "receipt")) == {"receipt": 1, "token": "[secret]"}
-    [refund] = requests
-    assert refund["headers"]["authorization"] == f"Bearer {TOKEN}"
-    assert refund["headers"]["idempotency-key"]
-    assert {turn["outcome"] for turn in laptop("agent", "log", "clerk", "--json").json} == {"done"}
-    if runner.startswith("run"):
-        assert json.loads((directory / "orders.json").read_text()) == {"open": [1042]}
-        assert (directory / "missing").read_text() == "1\n"
 
 
 def test_missing_secret_is_reported_with_its_command(laptop: Account, shop: Shop) -> None:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import json
 import sys
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.home.storage import open_home_in
-from tests.journeys.team import Account, add_agent
-from tests.support import homes
+from tests.journeys.team import Account, add_agent, make_routine_due
 from tests.support.polling import wait_until
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
@@ -64,9 +61,7 @@ def test_condition_wakes_the_agent_and_its_event_survives_a_failure(laptop: Acco
     routines = f'[routines.new]\nevery = {NEVER_DUE}\ntext = "Check."\nwhen = "cd; {when}"\n'
     define(laptop, FAIL_ONCE + """print("Saw", turn["messages"][0]["text"])""", routines)
     (laptop.directory / "event").write_text("order 77")
-    [folder] = laptop.directory.glob("**/peers/books.*")
-    with closing(open_home_in(str(folder))) as home:
-        homes.make_routine_due(home, "new")
+    make_routine_due(laptop, "books", "new")
     laptop("tick")
     wait_until(lambda: read_inbox(laptop) == ["Saw order 77"])
     assert [turn["outcome"] for turn in read_log(laptop)] == ["failed", "done"]

@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import re
-import subprocess
 from collections.abc import Iterator
-from contextlib import closing
 
 import pytest
 
-from peer.home.storage import open_home_in
 from tests.journeys.conftest import laptop, server
-from tests.journeys.team import Account, add_agent
-from tests.support import homes
+from tests.journeys.team import Account, add_agent, make_routine_due, pair_phone
 from tests.support.bots.discord import DiscordServer
 from tests.support.bots.phone import ShownMessage
 from tests.support.bots.server import LocalServer
 from tests.support.bots.telegram import TelegramServer
-from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+from tests.support.polling import wait_until
 from tests.support.processes import find_processes
 from tests.support.servers.json_server import serve_json
 
@@ -68,23 +63,6 @@ def phone(request: pytest.FixtureRequest) -> Iterator[LocalServer]:
         yield service
 
 
-def pair(machine: Account, phone: LocalServer) -> None:
-    service, log = phone.account.service, machine.base / "pairing"
-    (machine.base / "token").write_text(phone.account.token)
-    machine("config", "set", f"{service}.url", phone.account.url)
-    with log.open("w") as output:
-        streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-        process = machine.start("config", "connect", service, "--file", "token", **streams)
-    phone.type(wait_until(lambda: re.findall(r"pair-\w+", log.read_text()), log.read_text)[0])
-    assert process.wait(WAIT_TIMEOUT_S) == 0, log.read_text()
-
-
-def make_report_due(machine: Account) -> None:
-    [folder] = machine.directory.glob("**/peers/books.*")
-    with closing(open_home_in(str(folder))) as home:
-        homes.make_routine_due(home, "report")
-
-
 def wait_for_request(phone: LocalServer, text: str) -> ShownMessage:
     return wait_until(
         lambda: [each for each in phone.messages if each.buttons and text in each.text]
@@ -104,9 +82,9 @@ def test_day_from_the_phone_survives_kills(
             laptop("member", "admit", name)
         laptop.power_off()
         server.start_daemon()
-        pair(server, phone)
+        pair_phone(server, phone)
 
-        make_report_due(server)
+        make_routine_due(server, "books", "report")
         phone.wait_for("Sales were 612 euros.")
         phone.type("/ask clerk What is our margin?")
         wait_until(lambda: find_processes("616", HOME=server.directory))
