@@ -778,6 +778,15 @@ def fail_always(name: str, op: str | None = None, path: str | None = None) -> Fa
     return Fault(name=name, op=op, path=path, times=-1)
 
 
+@dataclass(frozen=True)
+class FolderTemplate:
+    """The files of a closed `FolderNetwork`, the directory that it had, and its time."""
+
+    directory: Path
+    base: Path
+    clock: FakeClock | None = None
+
+
 @dataclass(slots=True)
 class FolderNetwork:
     """A network with real databases and a real shared folder, created by the production code."""
@@ -786,16 +795,18 @@ class FolderNetwork:
     names: Sequence[str] = ("core", "scout")
     clock: FakeClock = field(default_factory=FakeClock)
     peers: dict[str, LocalPeer] = field(default_factory=dict)
+    template: FolderTemplate | None = None
 
     def __post_init__(self) -> None:
         if not self.names:
             entropy = SeededEntropy("founder")
             create_network(self.home, self.share, CLUSTER, "kay", None, self.clock, entropy)
             return
-        template = _build_template_folder(tuple(self.names))
-        shutil.copytree(template, self.base, dirs_exist_ok=True)
+        template = self.template or _build_template_folder(tuple(self.names))
+        self.clock = copy.copy(template.clock) or self.clock
+        shutil.copytree(template.directory, self.base, dirs_exist_ok=True)
         for file in (self.base / "home").glob("*/*/identity.json"):
-            file.write_bytes(file.read_bytes().replace(bytes(template), bytes(self.base)))
+            file.write_bytes(file.read_bytes().replace(bytes(template.base), bytes(self.base)))
         for name in self.names:
             self.open(name)
 
@@ -853,7 +864,7 @@ class FolderNetwork:
 
 
 @lru_cache
-def _build_template_folder(names: tuple[str, ...]) -> Path:
+def _build_template_folder(names: tuple[str, ...]) -> FolderTemplate:
     """Create a network folder once per process, for tests to copy."""
     base = Path(tempfile.mkdtemp(prefix="network-"))
     atexit.register(shutil.rmtree, base, ignore_errors=True)
@@ -862,7 +873,7 @@ def _build_template_folder(names: tuple[str, ...]) -> Path:
         join_network(network.home, network.share, name, None, network.clock, SeededEntropy(name))
     for name in names:
         admit_peer(network.signing(), name, None, reuse=False, confirm=lambda summary: False)
-    return base
+    return FolderTemplate(base, base)
 
 
 def send_note(peer: LocalPeer, to: str, text: str) -> Sent:

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import atexit
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Hashable, Iterable
+from copy import copy
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +15,12 @@ from peer import Peer, Turn, TurnBriefing
 from peer.agents.connections.calls import send_approved_calls
 from peer.agents.connections.states import list_due_calls
 from peer.agents.connections.transport import Transport
-from peer.agents.definition.config import AgentConfig, Connection, save_agent_config
+from peer.agents.definition.config import (
+    AgentConfig,
+    Connection,
+    load_agent_config,
+    save_agent_config,
+)
 from peer.agents.routines.slots import sync_routines
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.agents.turns.store import TurnRecord
@@ -22,9 +32,17 @@ from peer.membership.stewards.signing import get_roster_and_draft
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX
 from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.network import FolderNetwork
+from tests.support.network import FakeClock, FolderNetwork, FolderTemplate
 
 OWNER = "core"
+# Building a team costs as much as a typical test, so later tests get a copy of the first one.
+_templates: dict[Hashable, FolderTemplate] = {}
+
+
+def _get_template_key(names: Iterable[str]) -> Hashable:
+    """Return all that a new team depends on. Its heartbeats announce the programs on PATH."""
+    variables = {item for item in os.environ.items() if item[0].startswith(("PEER_", "PATH"))}
+    return tuple(names), frozenset(variables)
 
 
 class Team:
@@ -37,12 +55,24 @@ class Team:
     """
 
     def __init__(self, base: Path, **functions: TurnFunction) -> None:
-        self.network = FolderNetwork(base, (OWNER, *functions))
-        self.clock = self.network.clock
         self.functions = functions
         self.services: dict[str, Transport] = {}
         self.briefings: dict[str, list[TurnBriefing]] = {name: [] for name in functions}
         self.prompts: dict[str, list[str]] = {name: [] for name in functions}
+        if template := _templates.get(key := _get_template_key(functions)):
+            self._copy(template, base)
+        else:
+            self._build(base)
+            _templates[key] = self._save_template()
+
+    @property
+    def clock(self) -> FakeClock:
+        """The clock of all peers."""
+        return self.network.clock
+
+    def _build(self, base: Path) -> None:
+        functions = self.functions
+        self.network = FolderNetwork(base, (OWNER, *functions))
         signing = self.network.signing()
         current, draft = get_roster_and_draft(signing, signing.load_catalog())
         role = AGENT_ROLE_PREFIX + OWNER
@@ -57,6 +87,25 @@ class Team:
             self.network.open(name)
             self.configure(name)
         self.run(2)
+
+    def _save_template(self) -> FolderTemplate:
+        directory = Path(tempfile.mkdtemp(prefix="team-"))
+        atexit.register(shutil.rmtree, directory, ignore_errors=True)
+        self.network.close()
+        for name in ("home", "share"):
+            shutil.copytree(self.network.base / name, directory / name)
+        for name in self.network.names:
+            self.network.open(name)
+        return FolderTemplate(directory, self.network.base, copy(self.clock))
+
+    def _copy(self, template: FolderTemplate, base: Path) -> None:
+        self.network = FolderNetwork(base, (OWNER, *self.functions), template=template)
+        for name in self.functions:
+            (base / name).mkdir()
+            home = self[name].home
+            with home.transaction():
+                config = replace(load_agent_config(home), directory=str(base / name))
+                save_agent_config(home, config)
 
     def __getitem__(self, name: str) -> LocalPeer:
         return self.network.peers[name]
