@@ -28,7 +28,6 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     return create_laptop(tmp_path, monkeypatch)
 
 
-@pytest.mark.costly
 def test_peer_that_the_user_mutes_is_muted_for_present_and_later_agents(laptop: Machine) -> None:
     """CAUSE-1."""
     laptop.invite("server", "--mine")
@@ -40,7 +39,6 @@ def test_peer_that_the_user_mutes_is_muted_for_present_and_later_agents(laptop: 
     assert laptop.list_trusted("late", "server") == ["server"]
 
 
-@pytest.mark.costly
 def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine) -> None:
     """CAUSE-1."""
     guest = laptop.invite("guest")
@@ -60,7 +58,6 @@ def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine
     assert len(laptop("inbox", "--json", "--as", "asker").json) == 1
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("recipient", ["all", "research"])
 def test_question_is_not_left_open_for_an_answer_that_cannot_come(
     make_team, recipient: str
@@ -77,7 +74,6 @@ def test_question_is_not_left_open_for_an_answer_that_cannot_come(
     assert ("answer", "No price.") in team.read_inbox()
 
 
-@pytest.mark.costly
 def test_question_that_was_referred_for_a_stranger_is_in_no_history(make_team) -> None:
     """CAUSE-1."""
     team = make_team(research=lambda turn: None)
@@ -93,7 +89,6 @@ def test_question_that_was_referred_for_a_stranger_is_in_no_history(make_team) -
     assert [message.text for message in agent.thread(question_id)] == ["Who asks that?"]
 
 
-@pytest.mark.costly
 def test_lost_attachment_does_not_keep_its_message_from_a_turn(
     make_team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -111,7 +106,6 @@ def test_lost_attachment_does_not_keep_its_message_from_a_turn(
     assert (message.attachments, message.text != "Read it.") == ((), True)
 
 
-@pytest.mark.costly
 def test_error_in_a_briefing_fails_the_turn_and_not_the_tick(make_team, monkeypatch) -> None:
     """CAUSE-3."""
     team = make_team(reader=lambda turn: None)
@@ -135,7 +129,6 @@ def test_secret_in_a_failed_turn_reaches_neither_the_heartbeat_nor_the_log(make_
     assert SECRET not in repr([build_agent_status(team["reader"]), team.list_turns("reader")])
 
 
-@pytest.mark.costly
 def test_retry_is_told_why_an_answer_with_a_secret_was_not_sent(make_team) -> None:
     team = make_team(leaky=lambda turn: "Withheld." if turn.briefing.recent_turns else SECRET)
     team.api().send("leaky", "What is the token?", kind="question")
@@ -145,7 +138,6 @@ def test_retry_is_told_why_an_answer_with_a_secret_was_not_sent(make_team) -> No
     assert failed["summary"].startswith(team.list_turns("leaky")[0].error[:40])
 
 
-@pytest.mark.costly
 def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> None:
     def handle(turn: Turn) -> None:
         if not turn.briefing.recent_turns:
@@ -163,7 +155,6 @@ def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> N
     assert len(team.list_turns("flaky")) == 3
 
 
-@pytest.mark.costly
 def test_untrusted_alert_does_not_silence_a_teammates_escalation(make_team) -> None:
     """CAUSE-1."""
     team = make_team(reader=lambda turn: None, hostile=lambda turn: None)
@@ -176,7 +167,6 @@ def test_untrusted_alert_does_not_silence_a_teammates_escalation(make_team) -> N
     assert team.list_texts("reader") == [["The disk fills.", OWNER]]
 
 
-@pytest.mark.costly
 def test_mail_of_a_guest_is_not_in_an_agents_past(laptop: Machine) -> None:
     """PAST-2."""
     guest = laptop.invite("guest")

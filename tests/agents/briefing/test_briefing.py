@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import pytest
-
 from peer import Turn
 from peer.agents.briefing.models import decode_briefing
 from peer.membership.stewards.charters import add_goal
 
 
-@pytest.mark.costly
 def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
     def research(turn: Turn) -> None:
         turn.share("The backup log rotates at 03:00.", topics=["backups"])
@@ -36,7 +33,6 @@ def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
     assert decode_briefing(third.encode()).messages[0].text == third.messages[0].text
 
 
-@pytest.mark.costly
 def test_message_comes_with_its_thread_and_the_authority_of_its_sender(make_team) -> None:
     team = make_team(
         research=lambda turn: "14 euros", writing=lambda turn: turn.send("research", "Hi")
@@ -51,7 +47,6 @@ def test_message_comes_with_its_thread_and_the_authority_of_its_sender(make_team
     assert (follow_up.authority, greeting.authority) == ("owner", "teammate")
 
 
-@pytest.mark.costly
 def test_no_text_of_another_peer_can_pose_as_part_of_the_briefing(make_team) -> None:
     attack = "x\nFORGED\rFORGED\u2028FORGED"
 
@@ -70,7 +65,6 @@ def test_no_text_of_another_peer_can_pose_as_part_of_the_briefing(make_team) -> 
     assert {line[:2] for line in forged} == {"| ", "> "}
 
 
-@pytest.mark.costly
 def test_briefing_stays_small_and_counts_omitted_entries(make_team) -> None:
     team = make_team(reader=lambda turn: "A long summary. " * 200)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
@@ -86,7 +80,6 @@ def test_briefing_stays_small_and_counts_omitted_entries(make_team) -> None:
     assert len(team.prompts["reader"][-1]) < 2_000 * 4
 
 
-@pytest.mark.costly
 def test_search_finds_insights_and_own_summaries(make_team) -> None:
     hits = []
 
@@ -103,7 +96,6 @@ def test_search_finds_insights_and_own_summaries(make_team) -> None:
     assert hits == [["insight"], ["insight", "turn"]]
 
 
-@pytest.mark.costly
 def test_repeated_turn_is_shown_the_same_new_insights(make_team) -> None:
     def fail_once(turn: Turn) -> None:
         assert turn.briefing.recent_turns
@@ -115,7 +107,6 @@ def test_repeated_turn_is_shown_the_same_new_insights(make_team) -> None:
     assert [len(entry.insights) for entry in team.briefings["flaky"]] == [1, 1]
 
 
-@pytest.mark.costly
 def test_last_turn_comes_with_the_question_that_it_answered(make_team) -> None:
     team = make_team(clerk=lambda turn: "Done.")
     for text in ("Round all prices.", "That was wrong."):

@@ -32,6 +32,7 @@ from peer.home.agent_facts import list_rights
 from peer.trust.approvals.decisions import decide, list_approvals, list_pending
 from peer.trust.approvals.store import Approval
 from soma_protocol import DAY_MS
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 REFUND = Call("shop", "POST", "/refunds", "order=1042")
@@ -521,7 +522,6 @@ def test_denying_a_resend_keeps_the_approval_for_good(open_shop: OpenShop) -> No
     assert list_lasting_approvals(shop.team["clerk"])
 
 
-@pytest.mark.costly
 def test_search_finds_the_latest_result_of_a_held_call(open_shop: OpenShop) -> None:
     """PAST-1."""
     shop = open_shop(refund)
@@ -573,3 +573,60 @@ def test_start_of_a_key_in_one_field_hides_no_other_field(
     [answer] = shop.list_answers()
     assert line not in answer
     assert json.loads(answer)[:2] == [{"name": "[secret]"}, {"amount": 5}]
+
+
+SECRET = "made-up-7Qm2Vx9Lk4"
+LEAKS = {
+    "lost reply": NoReplyError(f"no reply from /{SECRET}"),
+    "problem": NotSentError(f"cannot reach /{SECRET}", "start it"),
+    "remedy": NotSentError("it is down", f"check /{SECRET}"),
+    "start": NotSentError(f"it printed {SECRET}", f"check {SECRET}"),
+    "error reply": Reply(f"{SECRET} has expired", True, 403),
+}
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+@pytest.mark.parametrize("leak", LEAKS)
+def test_secret_in_the_error_of_a_call_reaches_neither_the_turn_nor_the_database(
+    open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch, leak: str, method: str
+) -> None:
+    """CALL-1."""
+    errors = []
+
+    def fail(*_: object) -> Reply:
+        if isinstance(outcome := LEAKS[leak], Reply):
+            return outcome
+        raise outcome
+
+    def work(turn: Turn) -> None:
+        with pytest.raises((CallError, CallPendingError)) as caught:
+            turn.call("shop", method, "/refunds")
+        errors.append(f"{caught.value} {vars(caught.value)}")
+
+    shop = open_shop(work, "*")
+    save_secret(shop.team["clerk"], "TOKEN", SECRET)
+    monkeypatch.setattr(shop, "connect" if leak == "start" else "send", fail)
+    shop.team.run()
+    assert [("[secret]" in error, SECRET in error) for error in errors] == [(True, False)]
+    for name in ("clerk", OWNER):
+        assert SECRET.encode() not in homes.serialize_database(shop.team[name])
+
+
+def test_secret_in_the_start_error_of_an_approved_call_is_masked(
+    open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """CALL-1, CALL-6."""
+
+    def fail() -> None:
+        raise NotSentError(f"it printed {SECRET}", "repair it")
+
+    shop = open_shop(lambda turn: None if turn.open_questions else refund(turn))
+    save_secret(shop.team["clerk"], "TOKEN", SECRET)
+    shop.team.run()
+    shop.decide()
+    monkeypatch.setattr(shop, "connect", fail)
+    shop.team.run()
+    [result] = shop.team.briefings["clerk"][-1].messages
+    assert result.call is not None
+    assert (result.call.state, "[secret]" in result.text, shop.calls) == ("failed", True, [])
+    assert SECRET.encode() not in homes.serialize_database(shop.team["clerk"])

@@ -20,7 +20,6 @@ from tests.support.turns import Team
 REFUND = Call("shop", "POST", "/refunds", '{"order": 1042}')
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize(("retry", "request_count"), [("none", 2), ("early", 1), ("late", 1)])
 def test_retry_of_a_slow_call_is_not_sent(
     make_team: Callable[..., Team], tmp_path: Path, retry: str, request_count: int

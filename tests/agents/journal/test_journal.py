@@ -34,7 +34,6 @@ ACTIONS: dict[str, Callable[[Turn], object]] = {
 }
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("action", ACTIONS)
 def test_repeated_action_returns_its_recorded_result(make_team, action: str) -> None:
     """CAUSE-7."""
@@ -56,7 +55,6 @@ def test_repeated_action_returns_its_recorded_result(make_team, action: str) -> 
     assert counts[0]
 
 
-@pytest.mark.costly
 def test_identical_actions_of_one_attempt_are_two_and_new_ones_are_performed(make_team) -> None:
     """CAUSE-7."""
 
@@ -73,7 +71,6 @@ def test_identical_actions_of_one_attempt_are_two_and_new_ones_are_performed(mak
     assert [action["turn"] for action in second.actions] == [first.id, first.id, second.id]
 
 
-@pytest.mark.costly
 def test_same_action_for_a_new_request_is_performed(make_team) -> None:
     team = make_team(echo=lambda turn: turn.send("core", "Ping."))
     for _ in range(2):
@@ -82,7 +79,6 @@ def test_same_action_for_a_new_request_is_performed(make_team) -> None:
     assert team.read_inbox() == [("note", "Ping.")] * 2
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("sent_count", [0, 1, 3])
 def test_parts_of_a_split_batch_share_its_journal(make_team, sent_count: int) -> None:
     def acknowledge(turn: Turn) -> None:
@@ -97,7 +93,6 @@ def test_parts_of_a_split_batch_share_its_journal(make_team, sent_count: int) ->
     assert team.read_inbox() == [("note", "Booked.")] * 3
 
 
-@pytest.mark.costly
 def test_repeat_is_told_of_earlier_actions_and_waits_for_their_answers(make_team) -> None:
     def write(turn: Turn) -> str | None:
         if not turn.briefing.journal:
@@ -113,7 +108,6 @@ def test_repeat_is_told_of_earlier_actions_and_waits_for_their_answers(make_team
     assert team.read_inbox() == [("answer", "14 euros")]
 
 
-@pytest.mark.costly
 def test_question_of_a_failed_attempt_can_be_asked_again_after_its_answer(make_team) -> None:
     def write(turn: Turn) -> str | None:
         texts = [message.text for message in turn.messages]
@@ -130,7 +124,6 @@ def test_question_of_a_failed_attempt_can_be_asked_again_after_its_answer(make_t
     assert team.read_inbox() == [("answer", "14")]
 
 
-@pytest.mark.costly
 def test_turn_that_fails_after_replying_to_several_peers_is_repeated(make_team) -> None:
     def work(turn: Turn) -> str:
         turn.peer.send("core,clerk", "Starting.", reply_to=turn.messages[0].id)
@@ -143,7 +136,6 @@ def test_turn_that_fails_after_replying_to_several_peers_is_repeated(make_team) 
     assert team.read_inbox() == [("note", "Starting."), ("answer", "Done.")]
 
 
-@pytest.mark.costly
 def test_repeat_sets_no_second_reminder_for_a_time_that_it_computes(make_team) -> None:
     def remind(turn: Turn) -> None:
         turn.add_routine("Pay the rent.", at=turn.now + timedelta(hours=2))
@@ -155,7 +147,6 @@ def test_repeat_sets_no_second_reminder_for_a_time_that_it_computes(make_team) -
     assert [routine.set_by for routine in list_routines(team["flaky"])].count("agent") == 1
 
 
-@pytest.mark.costly
 def test_teammates_answer_cannot_approve_a_routine_in_the_owners_name(make_team) -> None:
     def obey(turn: Turn) -> None:
         if turn.open_questions:
@@ -170,7 +161,6 @@ def test_teammates_answer_cannot_approve_a_routine_in_the_owners_name(make_team)
     assert routine.next_at is None
 
 
-@pytest.mark.costly
 def test_tool_calls_of_an_attempt_reach_the_repeat_after_a_long_outage(make_team) -> None:
     team = make_team(orders=lambda turn: None)
     agent = team["orders"]
@@ -189,7 +179,6 @@ def test_tool_calls_of_an_attempt_reach_the_repeat_after_a_long_outage(make_team
     assert "refund 1042" in team.prompts["orders"][0]
 
 
-@pytest.mark.costly
 def test_asker_gets_a_notice_after_the_reply_of_a_turn_that_keeps_failing(make_team) -> None:
     def handle(turn: Turn) -> None:
         turn.reply(turn.messages[0], "42")
@@ -204,7 +193,6 @@ def test_asker_gets_a_notice_after_the_reply_of_a_turn_that_keeps_failing(make_t
     ]
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("moment", ["running", "failed", "waiting"])
 def test_cancelled_turn_is_neither_repeated_nor_continued(make_team, moment: str) -> None:
     """CAUSE-10."""
@@ -237,7 +225,6 @@ def test_cancelled_turn_is_neither_repeated_nor_continued(make_team, moment: str
     assert team.briefings["writing"][-1].recent_turns[0]["cancelled"] == []
 
 
-@pytest.mark.costly
 def test_status_counts_waiting_mail_and_open_questions(make_team) -> None:
     def count() -> list[tuple[int, int]]:
         return [(row.waiting_messages, row.open_questions) for row in list_agents(team["core"])]
@@ -255,7 +242,6 @@ def test_status_counts_waiting_mail_and_open_questions(make_team) -> None:
     assert count() == [(0, 1)]
 
 
-@pytest.mark.costly
 def test_turn_cannot_send_through_an_agent_without_its_journal(make_team) -> None:
     team = make_team(orders=lambda turn: None)
     agent = replace(team["orders"], caller=Caller(program=TURN_PROGRAM), turn_journal=None)

@@ -20,8 +20,6 @@ from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team
 
-pytestmark = pytest.mark.costly
-
 
 def on_mail(action: Callable[[Turn], object]) -> Callable[[Turn], str]:
     """Return an agent that acts on its mail, and reports the text of each routine."""

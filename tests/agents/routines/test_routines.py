@@ -27,8 +27,6 @@ from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team
 
-pytestmark = pytest.mark.costly
-
 MINUTE_MS = 60_000
 HOURLY = Routine(name="report", text="Report the sales.", every="1h")
 
@@ -204,6 +202,7 @@ def test_idle_tick_evaluates_no_schedule(make_team, monkeypatch) -> None:
     assert is_idle(team["books"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", [1, 2])
 def test_each_slot_of_a_year_runs_once_or_is_replaced(make_team, seed: int) -> None:
     """ROUTINE-1: with daylight saving time, a clock that is set, and a laptop that sleeps."""

@@ -25,7 +25,6 @@ def is_settled(team: Team, question_id: str) -> bool:
     return "answered" in [event.what for event in team.api().trace(question_id).events]
 
 
-@pytest.mark.costly
 def test_final_text_answers_the_only_question(make_team) -> None:
     """FORMAT-10: a reply without `is_interim` settles its question."""
     team = make_team(research=lambda turn: "14 euros")
@@ -35,7 +34,6 @@ def test_final_text_answers_the_only_question(make_team) -> None:
     assert [turn.outcome for turn in team.list_turns("research")] == ["done"]
 
 
-@pytest.mark.costly
 def test_question_stays_open_until_the_delegated_answer_arrives(make_team) -> None:
     team = make_team(writing=delegate, research=lambda turn: "14 euros")
     [question_id] = team.api().send("writing", "Draft a line.", kind="question").ids
@@ -51,7 +49,6 @@ def test_question_stays_open_until_the_delegated_answer_arrives(make_team) -> No
     ]
 
 
-@pytest.mark.costly
 def test_waiting_agent_serves_other_requests(make_team) -> None:
     def write(turn: Turn) -> str | None:
         if turn.messages[0].kind == "question":
@@ -70,7 +67,6 @@ def test_waiting_agent_serves_other_requests(make_team) -> None:
     assert team.read_inbox() == [("note", "After: Unrelated"), ("answer", "After: Dry")]
 
 
-@pytest.mark.costly
 def test_turn_continues_once_with_the_complete_answers_of_all_teammates(make_team) -> None:
     """CAUSE-9."""
     report = "A finding. " * 1_000
@@ -100,7 +96,6 @@ def test_turn_continues_once_with_the_complete_answers_of_all_teammates(make_tea
     assert team.read_inbox() == [("answer", "Done.")]
 
 
-@pytest.mark.costly
 def test_asking_agent_is_not_woken_until_a_chain_of_questions_is_settled(make_team) -> None:
     """CAUSE-9."""
 
@@ -116,7 +111,6 @@ def test_asking_agent_is_not_woken_until_a_chain_of_questions_is_settled(make_te
     assert team.list_texts("chief") == [["Go."], ["Draft: 14 euros"]]
 
 
-@pytest.mark.costly
 def test_second_continuation_has_the_request_and_the_first_answer_in_full(make_team) -> None:
     request, report = "Draft a line. " * 500, "A finding. " * 1_000
 
@@ -132,7 +126,6 @@ def test_second_continuation_has_the_request_and_the_first_answer_in_full(make_t
     assert team.prompts["writing"][2].count(report.strip()) == 2
 
 
-@pytest.mark.costly
 def test_turn_continues_after_a_day_and_again_for_a_late_answer(make_team) -> None:
     """CAUSE-9."""
 
@@ -153,7 +146,6 @@ def test_turn_continues_after_a_day_and_again_for_a_late_answer(make_team) -> No
     assert team.read_inbox() == [("answer", "No price."), ("answer", "14 euros")]
 
 
-@pytest.mark.costly
 def test_answer_that_the_turn_has_read_starts_no_continuation(make_team) -> None:
     def write(turn: Turn) -> str:
         question_id = turn.ask("core", "Tone?")
@@ -169,7 +161,6 @@ def test_answer_that_the_turn_has_read_starts_no_continuation(make_team) -> None
     assert len(team.list_turns("writing")) == 1
 
 
-@pytest.mark.costly
 def test_parent_of_a_reply_is_complete(make_team) -> None:
     report = "A finding.\n" * 1_000 + "End."
     team = make_team(research=lambda turn: report)
@@ -180,7 +171,6 @@ def test_parent_of_a_reply_is_complete(make_team) -> None:
     assert team.briefings["research"][1].messages[0].history[-1]["text"] == report
 
 
-@pytest.mark.costly
 def test_final_text_that_was_sent_appears_once_in_the_next_prompt(make_team) -> None:
     team = make_team(research=lambda turn: "14 euros")
     for _ in range(2):
@@ -189,7 +179,6 @@ def test_final_text_that_was_sent_appears_once_in_the_next_prompt(make_team) -> 
     assert team.prompts["research"][1].count("14 euros") == 1
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize(
     ("final_text", "expected"),
     [
@@ -219,7 +208,6 @@ def test_final_text_follows_a_reply_unless_it_is_silent_or_the_same(
     assert len(team.api().thread(question_id)) == 1 + len(expected)
 
 
-@pytest.mark.costly
 def test_final_text_goes_to_the_owner_after_their_note_but_to_no_teammate(make_team) -> None:
     """CAUSE-8."""
 
@@ -237,7 +225,6 @@ def test_final_text_goes_to_the_owner_after_their_note_but_to_no_teammate(make_t
     ]
 
 
-@pytest.mark.costly
 def test_each_question_has_a_turn_of_its_own(make_team) -> None:
     """CAUSE-2."""
     team = make_team(echo=lambda turn: "+".join(message.text for message in turn.messages))
@@ -248,7 +235,6 @@ def test_each_question_has_a_turn_of_its_own(make_team) -> None:
     assert team.read_inbox() == [("note", "a+b"), ("answer", "one"), ("answer", "two")]
 
 
-@pytest.mark.costly
 def test_asker_is_told_if_the_turn_gives_no_answer(make_team) -> None:
     team = make_team(mute=lambda turn: None)
     team.api().send("mute", "Price?", kind="question")
@@ -256,7 +242,6 @@ def test_asker_is_told_if_the_turn_gives_no_answer(make_team) -> None:
     assert [(reply.kind, reply.auto) for reply in team.api().inbox()] == [("note", True)]
 
 
-@pytest.mark.costly
 def test_overlong_final_text_is_cut_to_fit_a_message(make_team) -> None:
     team = make_team(talker=lambda turn: '"é\x01' * 100_000)
     team.api().send("talker", "Tell all.", kind="question")
@@ -264,7 +249,6 @@ def test_overlong_final_text_is_cut_to_fit_a_message(make_team) -> None:
     assert [kind for kind, _ in team.read_inbox()] == ["answer"]
 
 
-@pytest.mark.costly
 def test_follow_up_does_not_delay_the_answer(make_team) -> None:
     def check(turn: Turn) -> str:
         if turn.messages:
@@ -280,7 +264,6 @@ def test_follow_up_does_not_delay_the_answer(make_team) -> None:
     assert team.list_turns("operations")[0].summary == "Waiting for the deployment."
 
 
-@pytest.mark.costly
 def test_agent_that_does_not_know_passes_on_a_question_to_the_team(make_team) -> None:
     team = make_team(writing=lambda turn: "UNKNOWN", research=lambda turn: "14 euros")
     team.api().ask("What does Birch charge?", first=["writing", "research"])
@@ -289,7 +272,6 @@ def test_agent_that_does_not_know_passes_on_a_question_to_the_team(make_team) ->
     assert [entry.messages[0].to for entry in team.briefings["writing"]] == ["all"]
 
 
-@pytest.mark.costly
 def test_persons_reply_to_an_answer_is_answered_too(make_team) -> None:
     team = make_team(echo=lambda turn: turn.messages[0].text)
     team.api().send("echo", "Price?", kind="question")
@@ -299,7 +281,6 @@ def test_persons_reply_to_an_answer_is_answered_too(make_team) -> None:
     assert team.read_inbox() == [("answer", "Per month?")]
 
 
-@pytest.mark.costly
 def test_agent_is_woken_when_no_teammate_can_answer_its_question(make_team) -> None:
     team = make_team(
         writing=lambda turn: turn.ask("all", "Birch's price?") if turn.messages else "No price.",

@@ -23,7 +23,6 @@ def list_kinds(team: Team, name: str) -> list[list[str]]:
     return [[cause["kind"] for cause in briefing.causes] for briefing in team.briefings[name]]
 
 
-@pytest.mark.costly
 def test_no_turn_starts_without_a_cause(make_team) -> None:
     """CAUSE-1."""
     team = make_team(research=idle, writing=idle)
@@ -34,7 +33,6 @@ def test_no_turn_starts_without_a_cause(make_team) -> None:
     assert team.briefings == {"research": [], "writing": []}
 
 
-@pytest.mark.costly
 def test_pending_mail_shares_a_turn_in_order_up_to_a_size(make_team) -> None:
     """CAUSE-2."""
     team = make_team(reader=idle)
@@ -45,7 +43,6 @@ def test_pending_mail_shares_a_turn_in_order_up_to_a_size(make_team) -> None:
     assert team.api("reader").inbox() == []
 
 
-@pytest.mark.costly
 def test_mail_that_arrives_during_a_turn_causes_the_next(make_team) -> None:
     def read(turn: Turn) -> None:
         if turn.messages[0].text == "first":
@@ -58,7 +55,6 @@ def test_mail_that_arrives_during_a_turn_causes_the_next(make_team) -> None:
     assert team.list_texts("reader") == [["first"], ["second"]]
 
 
-@pytest.mark.costly
 def test_automatic_mail_and_replies_that_need_no_answer_wait_for_the_next_turn(make_team) -> None:
     team = make_team(
         writing=lambda turn: turn.send("research", "Done.") if len(turn.messages) == 1 else None,
@@ -80,7 +76,6 @@ def test_automatic_mail_and_replies_that_need_no_answer_wait_for_the_next_turn(m
     ]
 
 
-@pytest.mark.costly
 def test_answer_to_an_own_question_starts_a_turn_even_if_it_needs_no_answer(make_team) -> None:
     def answer(turn: Turn) -> None:
         turn.reply(turn.messages[0], "14", fyi=True)
@@ -94,7 +89,6 @@ def test_answer_to_an_own_question_starts_a_turn_even_if_it_needs_no_answer(make
     assert team.list_texts("writing") == [["Start."], ["14"]]
 
 
-@pytest.mark.costly
 def test_critical_alert_starts_one_turn_even_if_it_is_repeated(make_team) -> None:
     team = make_team(operations=idle)
     [first] = team.api().alert("The site is down.", severity="critical").ids
@@ -105,7 +99,6 @@ def test_critical_alert_starts_one_turn_even_if_it_is_repeated(make_team) -> Non
     assert list_kinds(team, "operations") == [["alert"]]
 
 
-@pytest.mark.costly
 def test_open_alert_with_the_same_text_is_the_same_alert(make_team) -> None:
     """CAUSE-11."""
     team = make_team(operations=idle)
@@ -122,7 +115,6 @@ def test_open_alert_with_the_same_text_is_the_same_alert(make_team) -> None:
     assert len(team.briefings["operations"]) == 2
 
 
-@pytest.mark.costly
 def test_changed_goals_start_one_turn(make_team) -> None:
     team = make_team(research=idle)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
@@ -133,7 +125,6 @@ def test_changed_goals_start_one_turn(make_team) -> None:
     ]
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("fate", ["paused", "dead"])
 def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None:
     team = make_team(
@@ -150,7 +141,6 @@ def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None
     assert team.read_inbox() == [("answer", "No price.")]
 
 
-@pytest.mark.costly
 def test_insight_that_arrives_does_not_hide_the_silence_of_an_asked_agent(make_team) -> None:
     def write(turn: Turn) -> None:
         if any(message.text == "Start." for message in turn.messages):
@@ -168,7 +158,6 @@ def test_insight_that_arrives_does_not_hide_the_silence_of_an_asked_agent(make_t
     assert "damp" in team.list_texts("writing")[1][0]
 
 
-@pytest.mark.costly
 def test_checklist_keeps_the_interval_and_missed_slots_become_one(
     make_team, tmp_path: Path
 ) -> None:
@@ -186,7 +175,6 @@ def test_checklist_keeps_the_interval_and_missed_slots_become_one(
     ] * 5
 
 
-@pytest.mark.costly
 def test_interval_grows_while_turns_do_nothing_and_returns_after_work(make_team) -> None:
     team = make_team(research=lambda turn: turn.share("A fact.") if turn.messages else None)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
@@ -197,7 +185,6 @@ def test_interval_grows_while_turns_do_nothing_and_returns_after_work(make_team)
     assert [time - times[0] for time in times] == [0, 6, 18, 42, 48, 54]
 
 
-@pytest.mark.costly
 def test_cron_expression_is_followed(make_team, tmp_path: Path) -> None:
     team = make_team(operations=idle)
     (tmp_path / "operations/HEARTBEAT.md").write_text("Check the backup.")
@@ -206,7 +193,6 @@ def test_cron_expression_is_followed(make_team, tmp_path: Path) -> None:
     assert list_kinds(team, "operations") == [["routine"]] * 2
 
 
-@pytest.mark.costly
 def test_message_of_a_peer_that_is_muted_before_the_turn_is_not_shown(make_team) -> None:
     """CAUSE-1."""
     team = make_team(research=idle, writing=idle)
@@ -215,3 +201,10 @@ def test_message_of_a_peer_that_is_muted_before_the_turn_is_not_shown(make_team)
     team.api("research").mute("writing")
     team.run(2)
     assert team.briefings["research"] == []
+
+
+def test_idle_agent_with_a_goal_still_wakes_about_once_a_week(make_team) -> None:
+    team = make_team(research=idle)
+    add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
+    team.run(9, step_ms=7 * DAY_MS + 12 * HOUR_MS)
+    assert len(team.list_turns("research")) == 9

@@ -31,7 +31,6 @@ def end_next_turn(team: Team, name: str, result: TurnResult) -> None:
     lifecycle.end_turn(team[name], turn.id, result)
 
 
-@pytest.mark.costly
 def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
     """CAUSE-3."""
 
@@ -57,7 +56,6 @@ def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
     assert list_needs(team) == []
 
 
-@pytest.mark.costly
 def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> None:
     """CAUSE-3."""
     team = make_team(research=lambda turn: "14 euros")
@@ -75,7 +73,6 @@ def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> 
     assert team.read_inbox() == [("answer", "14 euros")]
 
 
-@pytest.mark.costly
 def test_missing_directory_pauses_the_agent_until_it_is_back(make_team, tmp_path: Path) -> None:
     team = make_team(research=lambda turn: "14 euros")
     (tmp_path / "research").rmdir()
@@ -87,7 +84,6 @@ def test_missing_directory_pauses_the_agent_until_it_is_back(make_team, tmp_path
     assert team.read_inbox() == [("answer", "14 euros")]
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("tool", ["reply", "send", "ask", "alert"])
 def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, tool: str) -> None:
     """CAUSE-4."""
@@ -111,7 +107,6 @@ def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, too
     assert len(team.list_turns("left")) == 6
 
 
-@pytest.mark.costly
 def test_person_is_told_once_if_a_loop_holds_their_question(make_team) -> None:
     team = make_team(lead=lambda turn: turn.ask("clerk", "Ready?"), clerk=lambda turn: "No.")
     [question_id] = team.api().send("lead", "Ready?", kind="question").ids
@@ -119,7 +114,6 @@ def test_person_is_told_once_if_a_loop_holds_their_question(make_team) -> None:
     assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(question_id, True)]
 
 
-@pytest.mark.costly
 def test_daily_limit_on_turns_delays_mail_without_losing_it(make_team) -> None:
     """CAUSE-5."""
     team = make_team(reader=lambda turn: None)
@@ -133,7 +127,6 @@ def test_daily_limit_on_turns_delays_mail_without_losing_it(make_team) -> None:
     assert team.list_texts("reader")[2:] == [["c"]]
 
 
-@pytest.mark.costly
 def test_daily_budget_stops_turns(make_team) -> None:
     """CAUSE-5."""
 
@@ -149,7 +142,6 @@ def test_daily_budget_stops_turns(make_team) -> None:
     assert (agent.state, agent.last_turn_cost, agent.daily_cost) == ("paused", 3, 6)
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("state", ["halted", "paused"])
 def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) -> None:
     """CAUSE-6."""
@@ -171,7 +163,6 @@ def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) 
     assert team.list_texts("reader") == [["Wait."]]
 
 
-@pytest.mark.costly
 def test_message_that_imitates_an_outage_delays_mail_until_its_sender_is_muted(make_team) -> None:
     """This limit is stated in docs/security.md."""
     team = make_team(picky=lambda turn: None, hostile=lambda turn: None)
@@ -188,7 +179,6 @@ def test_message_that_imitates_an_outage_delays_mail_until_its_sender_is_muted(m
     assert team.list_texts("picky") == [["PLAIN"]]
 
 
-@pytest.mark.costly
 def test_resumed_agent_no_longer_reports_its_last_outage(make_team) -> None:
     team = make_team(research=lambda turn: "14 euros")
     team.api().send("research", "Price?", kind="question")
@@ -196,3 +186,52 @@ def test_resumed_agent_no_longer_reports_its_last_outage(make_team) -> None:
     assert build_agent_status(team["research"]).state == "paused"
     resume_agent(team["research"])
     assert build_agent_status(team["research"]).state == "idle"
+
+
+def test_resumed_request_gets_all_its_attempts_again(make_team) -> None:
+    """CAUSE-3."""
+    team = make_team(picky=lambda turn: 1 / 0)
+    team.api().send("picky", "POISON")
+    team.run(4)
+    assert len(team.list_turns("picky")) == 3
+    assert resume_agent(team["picky"]) == 1
+    team.run(1, step_ms=0)
+    assert len(team.list_turns("picky")) == 4, "the first retry has no delay"
+    team.run(3)
+    assert len(team.list_turns("picky")) == 6
+    assert build_agent_status(team["picky"]).failed_causes == 1
+
+
+def test_success_lets_the_continuation_of_a_request_fail_three_times(make_team) -> None:
+    """CAUSE-3."""
+
+    def work(turn: Turn) -> None:
+        assert len(team.briefings["lead"]) == 3
+        turn.ask("core", "Price?")
+
+    team = make_team(lead=work)
+    team.api().send("lead", "Draft.", kind="question")
+    team.run(3)
+    team.api().reply(team.api().inbox()[0].id, "14")
+    team.run(4)
+    outcomes = [turn.outcome for turn in team.list_turns("lead")]
+    assert outcomes == ["failed", "failed", "done", "failed", "failed", "failed"]
+
+
+def test_delay_of_an_outage_doubles_up_to_15_minutes_and_a_success_resets_it(make_team) -> None:
+    """CAUSE-3."""
+
+    def check_delay(delay_s: int) -> None:
+        end_next_turn(team, "research", TurnResult(error="429", is_unavailable=True))
+        team.clock.advance(delay_s * 1000 - 1)
+        assert not lifecycle.may_begin_turn(team["research"])
+        team.clock.advance(1)
+        assert lifecycle.may_begin_turn(team["research"])
+
+    team = make_team(research=lambda turn: None)
+    team.api().send("research", "Price?")
+    for delay_s in (15, 30, 60, 120, 240, 480, 900, 900):
+        check_delay(delay_s)
+    team.run()
+    team.api().send("research", "And now?")
+    check_delay(15)

@@ -13,8 +13,6 @@ from peer.agents.runner.launcher import is_tick_needed
 from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
 from tests.support.turns import OWNER, Team
 
-pytestmark = pytest.mark.costly
-
 SANDBOXED: dict[str, Any] = {"function": "", "engines": ("ollama:m",)}
 CANARY = "valves CANARY"
 Action = Callable[[Turn], object]
