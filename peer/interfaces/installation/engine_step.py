@@ -52,3 +52,6 @@ class EngineSetup(SetupStep):
         """Report the engines that the service cannot use."""
         result.todo[:0] = check_agents([(folder, result.identity)])
         result.is_blocked |= NO_AGENT in result.todo
+        logins = {f"login {agent.name}" for agent in list_connectors() if find_program(agent.name)}
+        if logins and logins <= {finding.check for finding in result.todo}:
+            result.is_blocked = True

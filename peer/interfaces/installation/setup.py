@@ -33,6 +33,8 @@ from peer.trust.policy import list_own_machines
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
+_NO_GIT = finding_warn("git", "git is not installed, and agents need it for undo", "install git")
+
 
 @record
 class SetupPlan:
@@ -75,7 +77,7 @@ def plan_setup(
         folder = get_identity_dir(home, "peers", identity.address, identity.network)
     step_types = (*reversed(SETUP_STEPS.load_all()), EngineSetup)
     steps = [step_type(home, options) for step_type in step_types]
-    missing: list[str] = []
+    missing = [] if find_program("git") else [_NO_GIT.text]
     for step in steps:
         step.plan(folder, may_ask=may_ask)
         changes += step.changes
@@ -120,7 +122,10 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
     for step in reversed(plan.steps):
         step.check(folder, result)
     environment = build_rehearsal_environment(home)
-    if find_program("git") and describe_unattended_problem(result.identity.share, environment):
+    if not find_program("git"):
+        result.todo.append(_NO_GIT)
+        result.is_blocked = True
+    elif describe_unattended_problem(result.identity.share, environment):
         text = "the remote needs your SSH agent or a token, which end with your login session"
         remedy = "give this machine a deploy key (docs/guides/shared-folder.md)"
         result.todo.append(finding_warn("git login", text, remedy))

@@ -30,7 +30,6 @@ class SetupResult:
         working: A label and a description for each of their parts that works.
         notes: Their remarks, which are shown like problems.
         is_blocked: Whether the setup must be repeated once the user has solved the problems.
-        next_step: Their advice on what to do next, which replaces that of the core.
     """
 
     identity: Identity
@@ -45,7 +44,6 @@ class SetupResult:
     working: list[tuple[str, str]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     is_blocked: bool = False
-    next_step: str = ""
 
     @contextmanager
     def attempt(self, check: str, failure: str) -> Iterator[None]:
@@ -82,8 +80,9 @@ class SetupStep:
             may_ask: Whether `ask` will be called.
         """
 
-    def ask(self) -> None:
-        """Ask further questions at the terminal, after the user has confirmed the changes."""
+    def ask(self) -> list[str]:
+        """Ask questions after the user has confirmed, and return the further changes agreed to."""
+        return []
 
     def apply(self, folder: str, result: SetupResult) -> None:
         """Make the changes for the peer in a directory, before its first tick."""

@@ -74,6 +74,7 @@ def test_tick_restarts_a_dead_service_and_only_uninstall_ends_its_tasks(
 def test_doctor_finds_and_repairs_the_commands_of_a_removed_installation(
     peer: PeerCli, tools: FakeSchedulerTools, has_interpreter: bool
 ) -> None:
+    peer("connect", "claude")
     python = peer.base / "python"
     if has_interpreter:
         python.write_text(f'#!/bin/sh\nexec {sys.executable} -S "$@"\n')

@@ -12,8 +12,8 @@ from peer.interfaces.mcp.turn_tools import open_turn
 
 
 def add_tools(toolbox: Toolbox) -> None:
-    """Add `add_task` to the tools of a turn."""
-    toolbox.add(add_task)
+    """Add `add_task` to the tools of a turn. It mentions code only to an agent with `repos`."""
+    toolbox.add(add_task if toolbox.agent_config.repositories else _WithoutRepository.add_task)
 
 
 def add_task(
@@ -48,3 +48,29 @@ def add_task(
         risky=risky,
     ).id
     yield f"Added as {task_id[:ID_CHARS]}. Do not wait for it; its end will wake you."
+
+
+class _WithoutRepository:
+    """Holds the second form of the tool, whose name is that of its function."""
+
+    @staticmethod
+    def add_task(
+        peer: Peer,
+        text: str,
+        goal: str = "",
+        method: str = "",
+        budget: float = 0,
+        *,
+        kind: TaskKind = "change",
+        attach: tuple[str, ...] = (),
+        risky: bool = False,
+    ) -> Iterator[str]:
+        """Give long work to a task, which sees only `text` and only returns a result.
+
+        goal: the id of the goal it serves. method: a skill. budget: dollars.
+        kind: report if it changes no file. attach: files of your directory to read.
+        risky: true if it could do lasting harm, so that a person must approve it first.
+        """
+        yield from add_task(
+            peer, text, "", goal, method, budget, kind=kind, attach=attach, risky=risky
+        )

@@ -80,7 +80,7 @@ def command(
 
     It shows the changes and asks first. The network is created in DIR_OR_URL or in a local folder;
     if there is one already, the machine joins it with an invitation code. Repeat it at any time to
-    connect a new agent or to repair the setup. `peer uninstall` reverses it.
+    repair the setup. `peer uninstall` reverses it.
 
     The exit code is 1 if a step failed. Steps that only you can take are listed as "to do".
     """
@@ -104,7 +104,7 @@ def command(
         plan.changes.insert(1, "encrypt the key that admits members with the passphrase")
     confirm_changes(plan.changes, plan.missing, yes=yes, default=True)
     for step in plan.steps if may_ask else ():
-        step.ask()
+        plan.changes.extend(step.ask())
     secret = None
     if is_new:
         secret = obtain_new_secret(
@@ -202,8 +202,8 @@ def _choose_next_step(home: str, result: SetupResult) -> str:
         return "fix the above, then run `peer setup` again"
     if result.pending is not None:
         return "leave this machine on; `peer status` shows when it has joined"
-    if result.next_step:
-        return result.next_step
-    if not list_identities(home, "stewards", errors=[]):
-        return "restart your agents; `peer status` shows the other members"
-    return "run `peer agent add NAME DIR --run COMMAND`"
+    if list_identities(home, "stewards", errors=[]):
+        return "run `peer agent add --team DIR`, or `peer agent add NAME DIR`"
+    if result.has_own_machines:
+        return "leave this machine on, and run `peer agent add NAME DIR` here"
+    return "restart your agents; `peer status` shows the other members"
