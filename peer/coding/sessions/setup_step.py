@@ -42,7 +42,7 @@ _LEARNING_EXPLANATION = (
 @click.command(cls=ExtraOptions)
 @click.option("--no-learning", is_flag=True, help="Do not ask your sessions for lessons")
 def options(set_up: Callable[..., None], invocation: Invocation, /, **values: object) -> None:
-    """At a terminal, it offers to run `peer connect` too. With --yes, it connects no new program."""
+    """At a terminal, it offers to run `peer connect` too. --yes connects no new program."""
     set_up(invocation, **values)
 
 
