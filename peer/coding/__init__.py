@@ -29,7 +29,6 @@ class Extension(Manifest):
     hooks = {
         "ChatHooks": "hooks.chat:CodingChatHooks",
         "CommandHooks": "hooks.commands:CodingCommandHooks",
-        "DefinitionHooks": "hooks.definition:CodingDefinitionHooks",
         "DeliveryHooks": "hooks.delivery:CodingDeliveryHooks",
         "GatewayHooks": "hooks.gateway:CodingGatewayHooks",
         "KnowledgeHooks": "hooks.knowledge:CodingKnowledgeHooks",
@@ -47,10 +46,7 @@ class Extension(Manifest):
         "written": "jobs:WRITTEN",
         "ended": "jobs:ENDED",
     }
-    setup_steps = {
-        "connections": "sessions.setup_step:SessionSetup",
-        "git": "tasks.setup_step:TaskSetup",
-    }
+    setup_steps = {"connections": "sessions.setup_step:SessionSetup"}
 
     item_kinds = {
         "task": "tasks.wire.task_messages:TaskRequest",

@@ -30,23 +30,6 @@ class Pace(NamedTuple):
     expects_work: bool = False
 
 
-class UninstallStep(NamedTuple):
-    """One change of `peer uninstall`.
-
-    Attributes:
-        description: The change, in the imperative.
-        apply: Makes it, and may return the steps that are left for the user.
-        deletes_data: Whether it is skipped after an error.
-        is_shared: Whether it removes something that all homes of the user share. It then follows
-            the end of all processes, and is omitted while another home is set up.
-    """
-
-    description: str
-    apply: Callable[[], list[str] | None]
-    deletes_data: bool = False
-    is_shared: bool = False
-
-
 class ServiceHooks:
     """An extension's part in the service, and in the setup, diagnosis and removal of a machine.
 
@@ -117,10 +100,6 @@ class ServiceHooks:
 
     def list_purge_warnings(self, peer: LocalPeer) -> Iterable[str]:
         """Return a warning for each thing that is lost if the peer's data is deleted."""
-        return ()
-
-    def plan_uninstall(self, home: str) -> Iterable[UninstallStep]:
-        """Return the steps that reverse the extension's setup, even if the home is gone."""
         return ()
 
     def clean_up(self, folder: str, peer: LocalPeer | None) -> None:

@@ -6,11 +6,9 @@ from collections.abc import Iterator
 
 from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
 from peer.agents.definition.connections import describe_connection, list_connection_risks
-from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.definition.paths import load_other_agents
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.agent_facts import describe_rights
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, describe_schedule
 from peer.home.text import format_count, format_exact_duration, format_usd
@@ -39,8 +37,8 @@ def describe_grants(
     else:
         yield f"run {_quote_command(config.command or config.function)} for its turns"
     yield from describe_sandbox(host, config)
-    for hooks in list_hooks(DefinitionHooks):
-        yield from hooks.describe(host, config)
+    if config.repositories:
+        yield f"let it add tasks in {', '.join(config.repositories)}"
     if config.reads_web:
         yield "let it read public web pages"
     for connection in config.connections:

@@ -1,8 +1,8 @@
-"""The declaration of a key of `agent.toml`, and the places at which extensions add theirs."""
+"""The declaration of a key of `agent.toml`, and the request that its functions get."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from peer.agents.definition.config import AgentConfig
@@ -67,20 +67,6 @@ class AgentKey(NamedTuple):
     convert_option: Callable[[Any, AgentRequest], Any] = _keep
     check: Callable[[Any, AgentRequest], object] = _keep
     is_runner: bool = False
-
-
-class DefinitionHooks:
-    """An extension's part in the definition of an agent.
-
-    Attributes:
-        keys: Its keys of `agent.toml`.
-    """
-
-    keys: Sequence[AgentKey] = ()
-
-    def describe(self, host: LocalPeer, config: AgentConfig) -> Iterable[str]:
-        """Return an imperative phrase for each permission that the user is to confirm."""
-        return ()
 
 
 def parse_grants(values: Sequence[str]) -> list[str]:

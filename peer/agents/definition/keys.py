@@ -5,13 +5,13 @@ from __future__ import annotations
 import ast
 import os
 import re
+from collections.abc import Sequence
 from pathlib import PurePath
 
 from peer.agents.definition.config import MAX_KEEP_DAYS
 from peer.agents.definition.directory import read_answer_file
-from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
-from peer.agents.definition.paths import shorten_path
-from peer.home.extension_points import list_hooks
+from peer.agents.definition.hooks import AgentKey, AgentRequest, parse_grants
+from peer.agents.definition.paths import resolve_path, shorten_path
 from peer.home.schedule import parse_optional_schedule
 from peer.home.text import format_exact_duration
 from peer.home.validation import parse_duration_ms
@@ -26,11 +26,10 @@ _MAX_ANSWER_FILES = 10
 
 
 def list_keys() -> dict[str, AgentKey]:
-    """Return the keys of the core and of the extensions, by name."""
+    """Return all keys, by name."""
     from peer.agents.definition.engine_keys import ENGINE_KEYS
 
-    added = [key for hooks in list_hooks(DefinitionHooks) for key in hooks.keys]
-    return {key.name: key for key in (*_KEYS, *ENGINE_KEYS, *added)}
+    return {key.name: key for key in (*_KEYS, *ENGINE_KEYS, _REPOSITORIES)}
 
 
 def _parse_role(text: str, request: AgentRequest) -> str:
@@ -157,6 +156,36 @@ def _binds_name(node: ast.AST, name: str) -> bool:
     return any(_binds_name(child, name) for child in ast.iter_child_nodes(node))
 
 
+def _parse_repositories(texts: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(resolve_path(text, request.directory) for text in texts))
+
+
+def _dump_repositories(paths: Sequence[str], request: AgentRequest) -> list[str]:
+    return [shorten_path(path, request.directory) for path in paths]
+
+
+def _convert_repositories(texts: Sequence[str], request: AgentRequest) -> list[str]:
+    paths = [os.path.realpath(os.path.expanduser(text)) for text in parse_grants(texts)]
+    return _dump_repositories(paths, request)
+
+
+def _check_repositories(paths: Sequence[str], request: AgentRequest) -> None:
+    for path in paths:
+        if not os.path.exists(os.path.join(path, ".git")):
+            raise UsageError(f"{path} is not a git repository", "give its top directory")
+
+
+# Only tasks use it, but a file that has it must stay valid without the coding tools (FORMAT-190).
+_REPOSITORIES = AgentKey(
+    "repos",
+    "repositories",
+    list[str],
+    '["~/shop"]',
+    parse=_parse_repositories,
+    dump=_dump_repositories,
+    convert_option=_convert_repositories,
+    check=_check_repositories,
+)
 _KEYS = (
     AgentKey("role", "role", str, '"Handles orders"', _parse_role),
     AgentKey("run", "command", str, '"sh turn.sh"', _parse_command, is_runner=True),

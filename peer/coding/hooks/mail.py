@@ -30,7 +30,7 @@ class CodingMailHooks(MailHooks):
 
     def adopt_identity(self, program: str) -> None:
         """Take the identity that `peer connect` has given the program."""
-        from peer.coding.sessions.connect.connections import export_identity
+        from peer.engines.connect.connections import export_identity
 
         export_identity(program)
 

@@ -17,7 +17,7 @@ from peer.home.effective_documents import load_lease_list
 from peer.home.findings import Findings
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count
-from peer.service.hooks import Identities, Pace, ServiceHooks, UninstallStep
+from peer.service.hooks import Identities, Pace, ServiceHooks
 from peer.trust.governance.admissions import list_coordinated_pools
 from peer.trust.governance.squads import list_own_squads
 from soma_protocol.errors import SomaError
@@ -105,11 +105,6 @@ class CodingServiceHooks(ServiceHooks):
         )
         if count:
             yield f"unmerged work of {format_count(count, 'task')} is lost; see `peer task list`"
-
-    def plan_uninstall(self, home: str) -> Iterable[UninstallStep]:
-        from peer.coding.sessions.connect.uninstall import plan_disconnection
-
-        return plan_disconnection(home)
 
     def clean_up(self, folder: str, peer: LocalPeer | None) -> None:
         from peer.coding.code.workspace.check_slots import clean_up_checks

@@ -13,14 +13,13 @@ from contextlib import closing, suppress
 import click
 
 from peer.coding.sessions.connect.connect import connect_agent
-from peer.coding.sessions.connect.connections import find_connection, list_installed_agents
 from peer.coding.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.coding.sessions.export import record_program_directories
+from peer.engines.connect.connections import is_connected, list_installed_agents
 from peer.engines.connect.connector import HOME_EXPOSURE, Connector
 from peer.home.config.settings import resolve_settings
 from peer.home.config.settings_editor import save_setting
 from peer.home.local_peer import open_peer
-from peer.home.storage.paths import is_same_path
 from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
@@ -116,10 +115,9 @@ class SessionSetup(SetupStep):
 def _is_connected(agent: Connector, home: str) -> bool:
     """Return whether a program is connected to a home. An unreadable file shows no consent."""
     try:
-        connection = find_connection(agent)
+        return is_connected(agent, home)
     except SomaError:
         return False
-    return connection is not None and is_same_path(connection.home or home, home)
 
 
 def _describe_connection(agent: Connector) -> str:

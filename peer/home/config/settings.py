@@ -6,14 +6,15 @@ a section class defines one setting with its type, default and description. `pee
 the reference documentation display the descriptions.
 
 An unknown key is an error that suggests the closest known one, so that a typo in a schedule is not
-discovered a week later.
+discovered a week later. A section that resembles no known one is taken for that of an optional part
+that is not installed. It is ignored and stays in the file, with a warning (FORMAT-190).
 """
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Literal, TypeVar
 
@@ -34,6 +35,7 @@ from soma_protocol.records import NamedTuple, record, replace
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 _EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
+_MISSPELLING_SIMILARITY = 0.66  # Low enough for one wrong letter in a name of three.
 T = TypeVar("T")
 Origin = Literal["default", "file", "environment"]
 _DEFAULT_ORIGIN: Origin = "default"
@@ -94,6 +96,7 @@ class Settings:
     Attributes:
         section_values: The dotted name and the value of each configured setting of those.
         is_hosted: Whether the peer is an agent that another peer hosts.
+        ignored_sections: The names of the file's sections that no installed part defines.
     """
 
     schedule: ScheduleSettings = ScheduleSettings()
@@ -102,6 +105,7 @@ class Settings:
     checks: CheckSettings = CheckSettings()
     section_values: tuple[tuple[str, SettingValue], ...] = ()
     is_hosted: bool = False
+    ignored_sections: tuple[str, ...] = ()
 
     def __getitem__(self, section: Section[T]) -> T:
         """Return the values of a section that has no attribute."""
@@ -221,8 +225,18 @@ def load_settings(folder: str | None, environment: Mapping[str, str]) -> Setting
     Raises:
         UsageError: The file or a variable is invalid.
     """
-    file_values, environment_values = _read_values(folder, environment)
-    return build_settings(file_values | environment_values)
+    file_values, ignored_sections = _read_file(folder)
+    settings = build_settings(file_values | _read_variables(environment))
+    return replace(settings, ignored_sections=ignored_sections) if ignored_sections else settings
+
+
+def describe_ignored_sections(names: Iterable[str]) -> tuple[str, str]:
+    """Return the text and the remedy of the warning about `Settings.ignored_sections`."""
+    headers = ", ".join(f"[{name}]" for name in sorted(set(names)))
+    return (
+        f"{SETTINGS_FILE} has settings of a part that is not installed: {headers}",
+        "they are ignored; install that part, or remove them from the file",
+    )
 
 
 def build_settings(values: Mapping[str, SettingValue]) -> Settings:
@@ -236,7 +250,7 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
     Raises:
         UsageError: The file or an environment variable is invalid.
     """
-    file_values, environment_values = _read_values(folder, environment)
+    file_values, environment_values = _read_file(folder)[0], _read_variables(environment)
     resolved = []
     for name in dict.fromkeys([*list_setting_names(), *file_values]):
         definition = get_definition(name)
@@ -250,12 +264,16 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
     return resolved
 
 
-def _read_values(
-    folder: str | None, environment: Mapping[str, str]
-) -> tuple[dict[str, SettingValue], dict[str, SettingValue]]:
-    """Return the validated values from the file and from the environment, by dotted name."""
-    path = None if folder is None else os.path.join(folder, SETTINGS_FILE)
-    file_values = {} if path is None else parse_settings_text(path, read_settings_text(path))
+def _read_file(folder: str | None) -> tuple[dict[str, SettingValue], tuple[str, ...]]:
+    """Return the file's validated values by dotted name, and its ignored sections."""
+    if folder is None:
+        return {}, ()
+    path = os.path.join(folder, SETTINGS_FILE)
+    return _parse_file(path, read_settings_text(path))
+
+
+def _read_variables(environment: Mapping[str, str]) -> dict[str, SettingValue]:
+    """Return the validated values from the environment, by dotted name."""
     environment = effective_environment(environment)
     variables = [variable for variable in environment if variable.startswith("PEER_")]
     sections = [
@@ -268,7 +286,7 @@ def _read_values(
         variable = environment_name(name)
         if environment.get(variable):
             environment_values[name] = parse_setting(name, environment[variable], variable)
-    return file_values, environment_values
+    return environment_values
 
 
 def parse_setting(name: str, text: str, source: str | None = None) -> SettingValue:
@@ -338,8 +356,12 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
         UsageError: The text is not TOML, or has an unknown key or an invalid value. The message
             names `path` and the setting.
     """
+    return _parse_file(path, text)[0]
+
+
+def _parse_file(path: str, text: str) -> tuple[dict[str, SettingValue], tuple[str, ...]]:
     if not text:
-        return {}
+        return {}, ()
     import tomllib
 
     try:
@@ -347,22 +369,36 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
     except tomllib.TOMLDecodeError as error:
         raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove that file") from error
     parsed = dict[str, SettingValue]()
+    ignored_sections = []
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
                 f"{path}: {section} is outside any section",
                 "move the setting below a header such as [schedule], or remove it",
             )
+        if _is_section_of_absent_part(section, values):
+            ignored_sections.append(section)
+            continue
         for table, key, value in _list_table_values(section, values):
             name = f"{table}.{key}"
             if find_definition(name) is None:
                 is_known = _find_section(section) is not None
-                fallback = "remove that line" + ("" if is_known else ", or install its extension")
+                fallback = "remove that line" if is_known else "correct the name of its section"
                 raise UsageError(
                     f"{path}: unknown setting {name}", _suggest_setting(name) or fallback
                 )
             parsed[name] = validate_setting(name, value, f"{path}: {name}")
-    return parsed
+    return parsed, tuple(sorted(ignored_sections))
+
+
+def _is_section_of_absent_part(section: str, values: Mapping[str, Any]) -> bool:
+    """Return whether a section has values, and is neither known nor a misspelling of one."""
+    known = _list_section_names()
+    if section in known or not values:
+        return False
+    from difflib import get_close_matches
+
+    return not get_close_matches(section.lower(), known, 1, _MISSPELLING_SIMILARITY)
 
 
 def _list_table_values(section: str, values: Mapping[str, Any]) -> Iterator[tuple[str, str, Any]]:

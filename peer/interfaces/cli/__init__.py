@@ -106,7 +106,8 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 def list_hidden_commands() -> list[str]:
     """Return the commands that `peer help --all` omits: itself, and those that programs start."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    return sorted({"help", "mcp", "tick", *_TURN_COMMANDS, *names} - _get_summaries().keys())
+    names += ["help", "hook", "mcp", "tick", *_TURN_COMMANDS]
+    return sorted(set(names) - _get_summaries().keys())
 
 
 def _get_summaries() -> dict[str, str]:

@@ -9,14 +9,19 @@ from __future__ import annotations
 
 import glob
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import pairwise, product
+from typing import NamedTuple
 
 from peer.agents.runner.launcher import end_dead_turn
+from peer.engines.connect.connections import find_connection, is_connected
+from peer.engines.connect.connector import Connector, list_connectors
+from peer.engines.connect.install import apply_changes, plan_changes
 from peer.engines.environment import RECORD_FILE
 from peer.engines.sandbox.launch import tools_directory
+from peer.engines.selection.ranking import record_connection
 from peer.home import keys, lock, marks
 from peer.home.agent_access import FORMER_HOME
 from peer.home.extension_points import list_hooks
@@ -33,7 +38,7 @@ from peer.membership.stewards.steward_keys import delete_keychain_entries, list_
 from peer.platform import processes
 from peer.platform.deletion import delete_tree
 from peer.service.daemon.hand_back import hand_back_work_in
-from peer.service.hooks import ServiceHooks, UninstallStep
+from peer.service.hooks import ServiceHooks
 from peer.service.scheduling import service, systemd
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.install import list_jobs, remove_schedule
@@ -58,12 +63,23 @@ _DATA_PATTERNS = (
 _STOP_TIMEOUT_MS = 5_000
 
 
+class UninstallStep(NamedTuple):
+    """One change of `peer uninstall`.
+
+    Attributes:
+        description: The change, in the imperative.
+        apply: Makes it, and may return the steps that are left for the user.
+        deletes_data: Whether it is skipped after an error.
+    """
+
+    description: str
+    apply: Callable[[], list[str] | None]
+    deletes_data: bool = False
+
+
 def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
     """Return the steps that reverse the setup of a home, and with `purge` delete its data."""
-    extra_steps = [*_plan_sandbox_removal()]
-    for hooks in list_hooks(ServiceHooks):
-        extra_steps += hooks.plan_uninstall(home)
-    steps = [step for step in extra_steps if not step.is_shared]
+    steps = list(_plan_disconnection(home))
     jobs = list(list_jobs())
     steps += [
         UninstallStep(f"remove the {job.scheduler.name} job {job.label}", job.remove)
@@ -78,7 +94,7 @@ def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
         if os.path.exists(os.path.join(home, systemd.LINGER_FILE)):
             restore = partial(systemd.restore_lingering, Host(os.environ), home)
             steps.append(UninstallStep("undo `loginctl enable-linger`", restore))
-        steps += [step for step in extra_steps if step.is_shared]
+        steps += _plan_sandbox_removal()
     if purge and os.path.isdir(home):
         description = f"delete the keys, messages, insights, tasks and snapshots in {home}"
         steps.append(UninstallStep(description, partial(_purge_home, home), deletes_data=True))
@@ -165,7 +181,27 @@ def _list_peer_folders(home: str) -> list[str]:
 def _plan_sandbox_removal() -> Iterator[UninstallStep]:
     if os.path.isdir(tools := tools_directory()):
         description = f"delete the sandbox in {tools}"
-        yield UninstallStep(description, lambda: delete_tree(tools), is_shared=True)
+        yield UninstallStep(description, lambda: delete_tree(tools))
+
+
+def _plan_disconnection(home: str) -> Iterator[UninstallStep]:
+    """Yield a step for each agent program whose hooks may name a home."""
+    for agent in list_connectors():
+        with suppress(SomaError):  # The step reports an unreadable file.
+            if not is_connected(agent, home):
+                continue
+        yield UninstallStep(f"disconnect {agent.title}", partial(_disconnect, home, agent))
+
+
+def _disconnect(home: str, agent: Connector) -> None:
+    connection = find_connection(agent)
+    address = connection.address if connection else agent.name
+    apply_changes(agent, plan_changes(agent, home, address, remove=True))
+    for folder, identity in paths.list_identities(home, "peers", errors=[]):
+        with suppress(SomaError):  # A damaged home must not prevent its removal.
+            peer = open_peer(folder, identity, defer_key=True)
+            with closing(peer.home):
+                record_connection(peer, agent.name, is_connected=False)
 
 
 def _find_processes(home: str) -> list[int]:

@@ -43,7 +43,9 @@ def show_settings(peer: PeerHandle) -> Result[list[Row]]:
     The source of each value is shown too, and at the end the path of settings.toml.
     """
     rows = list(map(_to_row, settings.resolve_settings(peer.folder, os.environ)))
-    return Result(rows, _format_settings(peer.folder, rows))
+    ignored = settings.load_settings(peer.folder, os.environ).ignored_sections
+    warnings = ["; ".join(settings.describe_ignored_sections(ignored))] if ignored else []
+    return Result(rows, _format_settings(peer.folder, rows), warnings)
 
 
 @operation(

@@ -18,6 +18,7 @@ from peer.bus.delivery import key_state
 from peer.bus.mail.mailbox import POLL_TIMEOUT_S
 from peer.home import marks
 from peer.home.action_item import ActionItem
+from peer.home.config.settings import describe_ignored_sections
 from peer.home.encryption.keyring import (
     HoldReason,
     get_hold_reason,
@@ -137,6 +138,10 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool, offline: bool) -> Itera
     problems += _list_escalations(peer)
     yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
     yield from list_key_items(peer)
+    if (ignored := peer.settings.ignored_sections) and not peer.caller.is_agent:
+        text, remedy = describe_ignored_sections(ignored)
+        subject = " ".join(ignored)
+        yield make_action_item(peer, "ignored_settings", subject, text, remedy, severity="warn")
 
 
 def _list_failed_tick(peer: LocalPeer) -> Iterator[ActionItem]:

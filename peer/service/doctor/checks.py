@@ -11,8 +11,9 @@ import json
 import os
 import shutil
 from collections.abc import Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
+from itertools import chain
 
 from peer.bus.delivery.key_state import CLONE_FIX
 from peer.bus.delivery.read_heartbeats import OTHER_VERSION
@@ -99,6 +100,7 @@ def run_diagnostics(
         findings += _check_database(folder, identity, clock)
         findings += _check_home_drive(home, identity)
         findings += _check_share(identity, clock, folder)
+    findings += _check_ignored_settings(local_peers)
     members = [*local_peers, *list_identities(home, "stewards", errors=[])]
     for identity in {identity.share: identity for _, identity in members}.values():
         findings += check_share_permissions(identity)
@@ -203,6 +205,18 @@ def _check_settings(folder: str, identity: Identity) -> Findings:
         yield finding._replace(remedy=remedy)
     else:
         yield finding_ok(check, "valid")
+
+
+def _check_ignored_settings(local_peers: Sequence[tuple[str, Identity]]) -> Findings:
+    """Yield one warning for all peers whose settings have sections of an absent part."""
+    ignored = {}
+    for folder, identity in local_peers:
+        with suppress(UsageError):  # `_check_settings` reports it.
+            if sections := settings.load_settings(folder, os.environ).ignored_sections:
+                ignored[identity.name] = sections
+    if ignored:
+        text, remedy = settings.describe_ignored_sections(chain(*ignored.values()))
+        yield finding_warn("settings", f"{text} (for {', '.join(ignored)})", remedy)
 
 
 def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:

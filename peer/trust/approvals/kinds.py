@@ -167,6 +167,8 @@ def withdraw_obsolete_requests(peer: LocalPeer) -> None:
     """Stop asking the user about content that no longer waits, and ask about its replacement."""
     store = peer.home[ApprovalStore]
     for request in store.list_open("user"):
+        if request.kind not in list_kind_names():
+            continue  # It waits for the return of its extension (FORMAT-190).
         kind = load_kind(peer, request.kind)
         current = {
             other.id: other

@@ -18,13 +18,14 @@ stewards, the home's age `due_ms` at which it expires, and the `mailboxes` that 
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import format_count, format_timestamp
-from peer.trust.approvals.kinds import load_kind
+from peer.trust.approvals.kinds import list_kind_names, load_kind
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import (
@@ -184,7 +185,7 @@ def _send_withdrawals(peer: LocalPeer) -> None:
 def _report_unanswered(peer: LocalPeer) -> None:
     """Keep a problem open, which reminds the stewards, while a request is over a day old."""
     stale_ms = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
-    requests = peer.home[ApprovalStore].list_open()
+    requests = filterfalse(_is_suspended, peer.home[ApprovalStore].list_open())
     _update_problem(
         peer,
         "stale_approvals",
@@ -210,17 +211,24 @@ def apply_decisions(peer: LocalPeer) -> None:
     """
     if not have_rules_changed(peer):
         return
-    for request in peer.home[ApprovalStore].list_open() + peer.home[ApprovalStore].list_unsent():
+    requests = peer.home[ApprovalStore].list_open() + peer.home[ApprovalStore].list_unsent()
+    for request in filterfalse(_is_suspended, requests):
         _apply_decision(peer, request)
     for item in peer.home.outgoing.list_unpaged():
         _reevaluate_queued_item(peer, item)
-    peer.home.state.put(state_keys.APPLIED_RULES_HASH, get_rules_hash(peer))
+    if not any(map(_is_suspended, requests)):  # Otherwise a decision may remain to be applied.
+        peer.home.state.put(state_keys.APPLIED_RULES_HASH, get_rules_hash(peer))
+
+
+def _is_suspended(request: Approval) -> bool:
+    """Return whether a request is for a task, while no installed part runs tasks (FORMAT-190)."""
+    return request.kind == RUN_EFFECT and RUN_EFFECT not in list_kind_names()
 
 
 def expire_requests(peer: LocalPeer) -> None:
     """Apply new decisions, then end the requests that have timed out or become obsolete."""
     apply_decisions(peer)
-    for request in peer.home[ApprovalStore].list_open():
+    for request in filterfalse(_is_suspended, peer.home[ApprovalStore].list_open()):
         if not _close_if_obsolete(peer, request) and request.details["due_ms"] <= peer.age_ms:
             close_request(peer, request, "expired")
             _report_rejection(peer, request, "the approval request expired without a decision")

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.coding.sessions.hooks.home_guard import touches_home
 from peer.engines.connect.config_files import RulesEntry, ServerEntry
 from peer.engines.connect.connector import load_connector
 from peer.engines.connect.environment import repair_forwarded_variables
+from peer.engines.home_guard import touches_home
 from tests.support.peer_cli import PeerCli, make_network
 
 HOME = "/data/Application Support/soma"

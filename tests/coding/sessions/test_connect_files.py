@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.coding.sessions.connect import install
+from peer.engines.connect import install
 from peer.engines.connect.config_io import ConfigFileError
 from peer.engines.connect.connector import load_connector
 from peer.platform.programs import find_program

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from peer.coding.sessions.connect.install import apply_changes, plan_changes
 from peer.engines.connect.connector import load_connector
+from peer.engines.connect.install import apply_changes, plan_changes
 from peer.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.home.config.toml_editor import parse_toml
 from tests.support import homes

@@ -336,7 +336,7 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
         "peer.engines.edit_tools",
         "peer.coding.sessions.hooks.fast_entry",
         "peer.coding.sessions.hooks.fast_hook",
-        "peer.coding.sessions.hooks.home_guard",
+        "peer.engines.home_guard",
         "peer.platform",
         "peer.platform.terminal",
         "peer.coding.sessions.runtime",

@@ -80,7 +80,7 @@ def new_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Non
 def test_new_program_can_be_connected_and_its_hooks_are_understood(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from peer.coding.sessions.connect import install  # noqa: PLC0415
+    from peer.engines.connect import install  # noqa: PLC0415
 
     monkeypatch.setenv("NOVA_HOME", str(tmp_path))
     identity = make_network().peers["core"].identity

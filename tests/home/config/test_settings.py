@@ -97,7 +97,10 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
         ("[schedule]\ncron = 5\n", 'a string in "quotes"'),
         ('# a\ncron = ""\n', "cron is outside any section"),
         ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove that file"),
-        ('[nothing]\nx = "y"\n', "remove that line"),
+        ('[run]\nx = "y"\n', "remove that line"),
+        ('[shedule]\ncron = "5m"\n', "did you mean schedule.cron"),
+        ('[WORK]\nsandbox = "on"\n', "did you mean work.sandbox"),
+        ('[apj]\nx = "y"\n', "correct the name of its section"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
         ('[run]\nwatch = "never"\n', "choose from"),
     ],
@@ -122,6 +125,16 @@ def test_unreadable_settings_file_raises_instead_of_using_defaults(tmp_path: Pat
     (tmp_path / settings.SETTINGS_FILE).write_bytes(b'[run]\nwatch = "\xff"\n')
     with pytest.raises(UsageError, match="UTF-8"):
         settings.load_settings(str(tmp_path), {})
+
+
+def test_section_of_an_absent_part_is_ignored_and_kept(tmp_path: Path) -> None:
+    """FORMAT-190."""
+    path, text = tmp_path / settings.SETTINGS_FILE, "[garden] # Mine.\nrows = [1, 2]\n"
+    path.write_text(text)
+    settings_editor.save_setting(str(tmp_path), "run.poll_s", 7)
+    loaded = settings.load_settings(str(tmp_path), {"PEER_GARDEN_ROWS": "3"})
+    assert (loaded.run.poll_s, loaded.ignored_sections) == (7, ("garden",))
+    assert text in path.read_text()
 
 
 def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from peer.coding.sessions.connect.connect import (
     disconnect_agent,
     find_peers,
 )
-from peer.coding.sessions.connect.connections import list_installed_agents
+from peer.engines.connect.connections import list_installed_agents
 from peer.engines.connect.connector import (
     HOME_EXPOSURE,
     Connector,

@@ -13,6 +13,7 @@ from peer.coding.sessions.hooks import hooks
 from peer.coding.sessions.hooks.prompt_hook import drop_inherited_settings
 from peer.coding.sessions.runtime.waking import fail_wake
 from peer.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.engines.home_guard import HALT_CHECK_TIMEOUT_SECONDS
 from peer.engines.interface.waker import select_hook_waker
 from peer.engines.json_fields import parse_object
 from peer.home.caller import RUN_VARIABLES
@@ -25,9 +26,6 @@ from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
-# An agent program runs the tool if its hook times out, so the hook has to fail before that. This
-# must stay below the timeout in `peer.engines.connect.hook_settings`.
-HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
 
 

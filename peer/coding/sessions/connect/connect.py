@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing, suppress
 
-from peer.coding.sessions.connect import install
-from peer.coding.sessions.connect.connections import (
+from peer.coding.sessions.connect.manual_steps import check_search_path, list_manual_steps
+from peer.coding.sessions.runtime.registry import list_live_sessions
+from peer.engines.connect import install
+from peer.engines.connect.connections import (
     Connection,
     find_connection,
 )
-from peer.coding.sessions.connect.manual_steps import check_search_path, list_manual_steps
-from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.engines.connect.connector import Connector
 from peer.engines.selection.ranking import record_connection
 from peer.home.local_peer import open_peer

@@ -7,15 +7,15 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from functools import partial
 
-from peer.coding.sessions.connect import install
-from peer.coding.sessions.connect.connections import (
-    find_connection,
-)
 from peer.coding.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.coding.sessions.runtime.registry import list_live_sessions
 from peer.coding.sessions.settings import SESSIONS
 from peer.coding.sessions.storage.agent_sessions import AgentSession
+from peer.engines.connect import install
 from peer.engines.connect.config_io import ConfigFileError
+from peer.engines.connect.connections import (
+    find_connection,
+)
 from peer.engines.connect.connector import Connector, list_connectors
 from peer.engines.interface.waker import create_waker
 from peer.home.config.settings import Settings, load_settings

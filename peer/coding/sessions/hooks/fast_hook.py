@@ -13,9 +13,9 @@ import os
 import sqlite3
 import sys
 
-from peer.coding.sessions.hooks.home_guard import touches_home
 from peer.coding.sessions.runtime import AFTER_TOOL_EVENTS
 from peer.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
+from peer.engines.home_guard import touches_home
 from peer.platform.terminal import is_terminal
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.

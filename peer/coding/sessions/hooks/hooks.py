@@ -28,7 +28,6 @@ from peer.coding.sessions.hooks.current_session import (
     find_session_by_handle,
     find_session_by_process,
 )
-from peer.coding.sessions.hooks.home_guard import DENIAL, touches_home
 from peer.coding.sessions.hooks.tool_triggers import build_match_cache_key
 from peer.coding.sessions.runtime import notices, registry, waking
 from peer.coding.sessions.runtime.inbox import mark_shown_as_read
@@ -43,6 +42,7 @@ from peer.coding.sessions.storage.agent_sessions import (
 )
 from peer.coding.sessions.storage.wakes import WakeStore
 from peer.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
+from peer.engines.home_guard import DENIAL, touches_home
 from peer.engines.interface.mentions import escape_quotations, measure_escaped_bytes
 from peer.engines.interface.waker import HookPayload, Waker, select_hook_waker
 from peer.home.caller import UNREGISTERED, Caller

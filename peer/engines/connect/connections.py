@@ -21,6 +21,7 @@ from peer.engines.connect.config_io import (
     read_setting,
 )
 from peer.engines.connect.connector import Connector, list_connectors, load_connector
+from peer.home.storage.paths import is_same_path
 from peer.platform.programs import find_program
 from soma_protocol.records import record
 
@@ -59,6 +60,12 @@ def find_connection(agent: Connector) -> Connection | None:
         if isinstance(variables, dict) and isinstance(variables.get("PEER_AGENT"), str):
             return Connection(variables["PEER_AGENT"], str(variables.get("PEER_HOME", "")))
     return None
+
+
+def is_connected(agent: Connector, home: str) -> bool:
+    """Return whether a program is connected to a home, or raise `ConfigFileError`."""
+    connection = find_connection(agent)
+    return connection is not None and is_same_path(connection.home or home, home)
 
 
 def export_identity(agent_name: str) -> None:

@@ -16,6 +16,9 @@ TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+# An agent program runs the tool if its hook times out, so the hook has to fail before that. This
+# must stay below the timeout in `peer.engines.connect.hook_settings`.
+HALT_CHECK_TIMEOUT_SECONDS = 15
 DENIAL = (
     "peer: agents may not read or change {home}, which holds private keys and messages. Use the "
     "tools of the MCP server `peer`, and search only directories that do not contain it."
