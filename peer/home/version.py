@@ -1,4 +1,8 @@
-"""The software's name and version, and the commands that run or extend this installation."""
+"""The software's name and version, and the commands that run or extend this installation.
+
+Running processes notice an upgrade by a change of this file (`peer.service.daemon.upgrade`). git
+rewrites only the files that differ, so a change that moves modules must also edit this one.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from peer.home.version import PEER_COMMAND
+from peer.platform.programs import require_program
 from tests.support.harness.removal import install_only
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
@@ -37,6 +39,7 @@ def turn(turn):
 def kay(tmp_path: Path) -> Iterator[PeerCli]:
     """Yield a home with settings of the coding tools, to which Claude Code is connected."""
     variables = FakeSchedulerTools(tmp_path / "tools").environment | {"PEER_SESSIONS_WAKE": "no"}
+    variables["PATH"] += os.pathsep + os.path.dirname(require_program("git"))
     cli = PeerCli(tmp_path, variables)
     cli("init", str(cli.share), "--as", "kay", "--no-passphrase", "--every", "never")
     cli("connect", "claude", "--every", "never")

@@ -77,15 +77,20 @@ class ReleasedCli(PeerCli):
 
 
 def export_release(target: Path) -> None:
-    """Extract the release's packages into a directory. Only a copy without git skips the test."""
+    """Extract the packages of release 0.5.0 into a directory."""
+    export_commit(SUBJECT, target)
+    assert 'VERSION = "0.5.0"' in (target / "peer/kernel/base/version.py").read_text()
+
+
+def export_commit(subject: str, target: Path) -> None:
+    """Extract a commit's packages into a directory. Only a copy without git skips the test."""
     if not (ROOT / ".git").exists():
         pytest.skip("needs the repository's history")
-    search = ["git", "log", "--format=%H", f"--grep=^{SUBJECT}$"]
+    search = ["git", "log", "--format=%H", f"--grep=^{subject}$"]
     commits = subprocess.check_output(search, cwd=ROOT, text=True).split()
-    assert commits, "the history lacks release 0.5.0; run `git fetch --unshallow`"
+    assert commits, f"the history lacks the commit {subject!r}; run `git fetch --unshallow`"
     command = ["git", "archive", "--format=zip", "-0", commits[-1], "peer", "protocol", "registry"]
     zipfile.ZipFile(io.BytesIO(subprocess.check_output(command, cwd=ROOT))).extractall(target)
-    assert 'VERSION = "0.5.0"' in (target / "peer/kernel/base/version.py").read_text()
 
 
 def wait_for_processes(cli: PeerCli) -> None:
