@@ -22,9 +22,9 @@ from tests.support.scheduler_tools import FakeSchedulerTools
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
 SUBJECT = "docs: record the last run of all checks"
-# A turn about a slow matter lasts until the file `continue` exists.
+# The first turn lasts until the file `continue` exists.
 CLERK = """\
-if grep -q slow; then
+if ! test -e second; then
   touch started; until test -e continue; do sleep 0.1; done; echo after the upgrade
 else
   echo at once
@@ -44,7 +44,7 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 def peer(tmp_path: Path, tools: FakeSchedulerTools) -> Iterator[ReleasedCli]:
     export_commit(SUBJECT, tmp_path / "checkout")
     variables = tools.environment | {"LOGNAME": "kay"}
-    variables["PATH"] += os.pathsep + os.path.dirname(require_program("grep"))
+    variables["PATH"] += os.pathsep + os.path.dirname(require_program("sleep"))
     (tools.base / "account/.claude").mkdir(parents=True)
     cli = ReleasedCli(tmp_path, variables, source=tmp_path / "checkout")
     cli("init", str(cli.share), "--no-passphrase", "--every", "never")
@@ -110,6 +110,7 @@ def test_service_chat_turn_job_and_hooks_survive_the_update_of_a_checkout(
         )
         (clerk / "continue").touch()
         phone.wait_for("after the upgrade")
+        (clerk / "second").touch()
         phone.type("/ask clerk And now?")
         phone.wait_for("at once")
         assert sum("after the upgrade" in text for text in phone.texts) == 1
