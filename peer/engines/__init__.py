@@ -7,6 +7,7 @@ api, acp     The engine for model APIs, and the one for any agent that speaks AC
 selection    Choose an engine, by its login, its limits and its price.
 sandbox      Confine an engine's files, network and environment.
 environment  Record the user's shell, for all work in the background.
+variables    The groups of environment variables that programs share.
 readiness    Check that the service can use the engines.
 connect      Read and edit a program's own configuration.
 export       Read a program's stored conversation.

@@ -29,15 +29,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from peer.home.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
-from peer.home.storage.paths import get_home_root, read_private, write_private
-from peer.home.variables import (
+from peer.engines.variables import (
     CERTIFICATE_VARIABLES,
     PROXY_VARIABLES,
     TOOLCHAIN_VARIABLES,
     override_environment,
     set_variables,
 )
+from peer.home.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
+from peer.home.storage.paths import get_home_root, read_private, write_private
 from soma_protocol.errors import HomeError
 from soma_protocol.records import NamedTuple
 

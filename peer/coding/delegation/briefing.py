@@ -24,9 +24,9 @@ from peer.coding.tasks.views.tasks import HIDDEN_STATES, get_displayed_state
 from peer.home.caller import UNREGISTERED
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
-from peer.home.sections import Entry, Section
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
+from peer.interfaces.formatting.sections import Entry, Section
 from soma_protocol import DAY_MS
 
 _MAX_TITLE_CHARS = 50

@@ -12,8 +12,8 @@ from peer.coding.sessions.listing import Session, format_short_table, list_sessi
 from peer.coding.tasks.task_paths import get_skills_dir
 from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
-from peer.home.sections import Section
 from peer.home.text import Row
+from peer.interfaces.formatting.sections import Section
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     MemberListing,

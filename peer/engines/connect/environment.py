@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 
-from peer.home.variables import CERTIFICATE_VARIABLES, PROXY_VARIABLES
+from peer.engines.variables import CERTIFICATE_VARIABLES, PROXY_VARIABLES
 
 _MAX_GIT_SETTINGS = 8
 _LOGIN_NAMES = """

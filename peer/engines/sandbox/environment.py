@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
+from peer.engines.variables import CERTIFICATE_VARIABLES, PROXY_VARIABLES, TOOLCHAIN_VARIABLES
 from peer.home.config.settings import environment_name, list_secret_settings
-from peer.home.variables import CERTIFICATE_VARIABLES, PROXY_VARIABLES, TOOLCHAIN_VARIABLES
 
 MIN_PORT = 1024  # A sandbox cannot listen on a privileged port.
 PROXY_PORTS = (1080, 3128)  # The sandbox's proxies use these.

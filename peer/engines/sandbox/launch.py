@@ -19,8 +19,8 @@ from peer.engines.sandbox.policy import Sandbox, list_direct_hosts
 from peer.engines.sandbox.ports import build_listener_script
 from peer.engines.sandbox.proxy_log import UNSET_RECORDER, install_recorder
 from peer.engines.sandbox.toolchains import program_paths, system_directories
+from peer.engines.variables import PROXY_VARIABLES
 from peer.home.storage.paths import get_default_home
-from peer.home.variables import PROXY_VARIABLES
 from peer.platform.programs import find_program, require_program
 from peer.platform.shell import join_posix, quote_posix
 from soma_protocol.errors import UsageError

@@ -16,7 +16,7 @@ from contextlib import suppress
 from peer.engines.sandbox.installations import Installations
 from peer.engines.sandbox.paths import match_paths, read_text
 from peer.engines.sandbox.projects import is_project_source, is_shared
-from peer.home.variables import CERTIFICATE_VARIABLES
+from peer.engines.variables import CERTIFICATE_VARIABLES
 from peer.platform.programs import absolute_path_entries, find_program
 from soma_protocol.records import record
 

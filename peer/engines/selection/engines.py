@@ -23,10 +23,10 @@ from peer.engines.selection.billing import list_withheld_keys
 from peer.engines.selection.candidate import Candidate
 from peer.engines.selection.status import format_cooldown_name
 from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
+from peer.engines.variables import override_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import remove_stored_tokens
 from peer.home.text import one_line
-from peer.home.variables import override_environment
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 

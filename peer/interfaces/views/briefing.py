@@ -17,11 +17,11 @@ from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.sections import Entry, Section
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.interfaces.formatting.sections import Entry, Section
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import ViewHooks
 from peer.knowledge.insights.models import MAX_SUMMARY_CHARS, label_author

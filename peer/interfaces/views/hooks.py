@@ -13,10 +13,10 @@ from peer.home.extension_points import list_hooks
 if TYPE_CHECKING:
     from peer.home.action_item import ActionItem
     from peer.home.local_peer import LocalPeer
-    from peer.home.sections import Section
     from peer.home.storage.paths import Identity
     from peer.home.storage.usage import Usage
     from peer.home.text import Row
+    from peer.interfaces.formatting.sections import Section
     from peer.interfaces.views.models import Status
 
 # The first four are among the labelled lines of the status screen. `tables` follows the members.

@@ -43,10 +43,10 @@ from peer.engines.selection.status import (
 )
 from peer.engines.selection.usage_windows import get_reserve_pause
 from peer.engines.settings import WORK
+from peer.engines.variables import override_environment
 from peer.home.agent_facts import get_agent_directory
 from peer.home.secrets import SecretDetector
 from peer.home.text import one_line
-from peer.home.variables import override_environment
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

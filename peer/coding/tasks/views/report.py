@@ -44,7 +44,6 @@ from peer.coding.tasks.views.task_details import get_check_result
 from peer.coding.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
 from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
-from peer.home.sections import Entry, Section, format_entries
 from peer.home.text import (
     JsonModel,
     Row,
@@ -55,6 +54,7 @@ from peer.home.text import (
     format_usd,
     one_line,
 )
+from peer.interfaces.formatting.sections import Entry, Section, format_entries
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.models import ActivityEntry

@@ -35,10 +35,10 @@ from peer.engines.sandbox.environment import select_variables
 from peer.engines.sandbox.launch import HAS_BUBBLEWRAP, Launch
 from peer.engines.sandbox.policy import Sandbox, list_separate_mounts
 from peer.engines.sandbox.ports import build_listener_script
+from peer.engines.variables import omit_proxy_variables
 from peer.home.caller import RUN_VARIABLES
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.home.text import one_line
-from peer.home.variables import omit_proxy_variables
 from peer.platform.programs import require_program
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
