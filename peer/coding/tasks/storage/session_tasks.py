@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.bus.mail.hooks import MailHooks
-from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
 from peer.home.storage.database import Store
 
@@ -116,11 +114,11 @@ def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
     session_id = peer.caller.session_id
     if not session_id:
         return
-    for hooks in list_hooks(MailHooks):
-        sender = hooks.describe_sender(peer)
-        if sender and sender.from_session is not None:
-            with peer.home.db.atomic(durable=True):
-                peer.home[SessionTaskStore].add_task(task_id, session_id, sender.wake_depth or 0)
+    from peer.coding.sessions.storage.agent_sessions import AgentSessionStore
+
+    if (session := peer.home[AgentSessionStore].get(session_id)) is not None:
+        with peer.home.db.atomic(durable=True):
+            peer.home[SessionTaskStore].add_task(task_id, session_id, session.wake_depth)
 
 
 def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) -> None:
