@@ -32,13 +32,6 @@ class CodingServiceHooks(ServiceHooks):
 
     background_commands = ("work",)
     foreign_folders = ("tasks", "mirrors", "repositories", "clones")
-    # Version 0.4 wrote all but the first.
-    home_files = (
-        "connections/*-hooks",
-        "plugins/*-" + "[0-9a-f]" * 8,
-        "connections/state.json*",
-        "connections/lock",
-    )
 
     def needs_service(self, peer: LocalPeer) -> bool:
         return bool(list_task_roles(peer.home.db) - {"submitter"}) or is_watching(peer.home.db)

@@ -234,8 +234,8 @@ def describe_ignored_sections(names: Iterable[str]) -> tuple[str, str]:
     """Return the text and the remedy of the warning about `Settings.ignored_sections`."""
     headers = ", ".join(f"[{name}]" for name in sorted(set(names)))
     return (
-        f"{SETTINGS_FILE} has settings of a part that is not installed: {headers}",
-        "they are ignored; install that part, or remove them from the file",
+        f"{SETTINGS_FILE} has sections that no installed part knows: {headers}",
+        "they are ignored; correct their names, install their part, or remove them",
     )
 
 

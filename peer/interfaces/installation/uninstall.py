@@ -59,6 +59,11 @@ _DATA_PATTERNS = (
     service.STATUS_FILE,
     service.LOG_FILE,
     RECORD_FILE,
+    "connections/*-hooks",
+    # Version 0.4 wrote these.
+    f"plugins/*-{_HASH}",
+    "connections/state.json*",
+    "connections/lock",
 )
 _STOP_TIMEOUT_MS = 5_000
 

@@ -87,7 +87,10 @@ def build_server(
     """
     kind = _get_server_kind()
     if kind not in _TOOLS.list_names():
-        raise UsageError(f"no extension supplies the tools of a {kind}; install one that does")
+        raise UsageError(
+            f"the tools of a {kind} need the coding tools, which are not installed",
+            "install them, or remove the server `peer` from your agent program",
+        )
     toolbox = Toolbox(locator, ToolRunner(locator, get_session_id))
     if kind == "session":  # The tools of a task depend on its rights, which its extension knows.
         toolbox.add(*list_operation_handlers(kind))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -22,6 +23,7 @@ from peer.engines.connect.connector import (
     load_connector,
 )
 from peer.home import keys
+from peer.home.config.settings import resolve_settings
 from peer.home.schedule import describe_schedule
 from peer.home.storage import paths
 from peer.home.version import PEER_COMMAND
@@ -90,11 +92,25 @@ def command(
         output.print_committed(invocation, results, lambda: _format_results(results))
         if results and not (remove or dry_run):
             output.print_note(f"peer: {HOME_EXPOSURE}")
+            if _is_learning_undecided(invocation):
+                output.print_note(
+                    "peer: to save your sessions' lessons, run `peer config set memory.learn yes`"
+                )
     for message in dict.fromkeys(map(str, errors)):
         if message != str(errors[0]):
             output.print_warning(message)
     if errors:
         raise errors[0]
+
+
+def _is_learning_undecided(invocation: Invocation) -> bool:
+    """Return whether no peer of the home has decided on `memory.learn`. Setup may have asked."""
+    origins = set()
+    for folder, _ in paths.list_identities(invocation.home, "peers", errors=[]):
+        with suppress(SomaError):  # The peer's own commands report invalid settings.
+            settings = resolve_settings(folder, os.environ)
+            origins |= {each.origin for each in settings if each.name == "memory.learn"}
+    return origins == {"default"}
 
 
 def _select_programs(name: str | None, *, remove: bool) -> list[Connector]:
