@@ -17,6 +17,7 @@ from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
 from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import (
     DEFINITION_FILE,
     NOTES_FILE,
@@ -24,7 +25,6 @@ from peer.agents.definition.directory import (
     write_definition,
 )
 from peer.agents.definition.document import Definition, build_definition
-from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
 from peer.agents.peers import find_new_host
 from peer.agents.replication.copies import delete_copy, list_copy_names

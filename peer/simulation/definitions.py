@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from peer.agents.definition.config import AgentConfig
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import parse_definition, parse_routine
-from peer.agents.definition.hooks import AgentRequest
 from peer.agents.turn import Turn, TurnFunction
 from peer.home.local_peer import LocalPeer
 from peer.simulation.functions import check_function

@@ -24,8 +24,8 @@ from peer.agents.definition.connections import (
     dump_connection,
     parse_connection_key,
 )
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
-from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.keys import list_keys
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
 from peer.home.schedule import NEVER, parse_schedule

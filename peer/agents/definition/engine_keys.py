@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig
+from peer.agents.definition.declaration import AgentKey, AgentRequest, parse_grants
 from peer.agents.definition.engine_options import (
     check_engines,
     find_answer_problem,
@@ -16,7 +17,6 @@ from peer.agents.definition.engine_options import (
     list_login_warnings,
     parse_engine,
 )
-from peer.agents.definition.hooks import AgentKey, AgentRequest, parse_grants
 from peer.engines.sandbox.endpoints import can_relay, split_grant
 from peer.engines.sandbox.probe import find_sandbox_problem
 from peer.engines.settings import WORK, check_host_names

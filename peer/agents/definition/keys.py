@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import PurePath
 
 from peer.agents.definition.config import MAX_KEEP_DAYS
+from peer.agents.definition.declaration import AgentKey, AgentRequest, parse_grants
 from peer.agents.definition.directory import read_answer_file
-from peer.agents.definition.hooks import AgentKey, AgentRequest, parse_grants
 from peer.agents.definition.paths import resolve_path, shorten_path
 from peer.home.schedule import parse_optional_schedule
 from peer.home.text import format_exact_duration

@@ -17,8 +17,8 @@ from urllib.parse import unquote
 from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig, Connection
 from peer.agents.definition.connections import parse_connection_key
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import read_beginning
-from peer.agents.definition.hooks import AgentRequest
 from peer.home.secret_formats import locate_formats
 from peer.home.secrets import list_credentials
 from peer.home.text import one_line

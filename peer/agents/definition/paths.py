@@ -17,8 +17,8 @@ from pathlib import PurePath
 from typing import NamedTuple
 
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
-from peer.agents.definition.hooks import AgentRequest
 from peer.home.agent_facts import find_host_folder, is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in

@@ -7,8 +7,8 @@ from contextlib import closing
 
 from peer.agents import hosting
 from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import rebuild_config
-from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory
 from peer.agents.moving import files
 from peer.agents.moving.handover import is_final

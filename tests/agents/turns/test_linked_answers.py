@@ -12,8 +12,8 @@ import pytest
 
 from peer import HumanNeededError, Peer, Turn
 from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
+from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import rebuild_config
-from peer.agents.definition.hooks import AgentRequest
 from peer.agents.runner import lifecycle
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.agents.turns.limits import build_agent_status, pause_agent
