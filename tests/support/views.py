@@ -9,10 +9,10 @@ from unittest.mock import patch
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.sections import Entry
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
 from peer.interfaces.views.briefing import list_sections
+from peer.interfaces.views.sections import Entry
 from peer.interfaces.web.graphs import BOX_HEIGHT, Drawing
 from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.pages import render_page

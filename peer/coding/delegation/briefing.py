@@ -26,7 +26,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
-from peer.interfaces.formatting.sections import Entry, Section
+from peer.interfaces.views.sections import Entry, Section
 from soma_protocol import DAY_MS
 
 _MAX_TITLE_CHARS = 50

@@ -13,7 +13,6 @@ from peer.coding.tasks.task_paths import get_skills_dir
 from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
-from peer.interfaces.formatting.sections import Section
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     MemberListing,
@@ -21,6 +20,7 @@ from peer.interfaces.views.hooks import (
     ViewHooks,
 )
 from peer.interfaces.views.models import Status
+from peer.interfaces.views.sections import Section
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_effective_charters
 

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from peer.home.storage.paths import Identity
     from peer.home.storage.usage import Usage
     from peer.home.text import Row
-    from peer.interfaces.formatting.sections import Section
     from peer.interfaces.views.models import Status
+    from peer.interfaces.views.sections import Section
 
 # The first four are among the labelled lines of the status screen. `tables` follows the members.
 StatusPlace = Literal["work", "charter", "requests", "members", "tables"]

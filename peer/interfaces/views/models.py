@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel, Row, format_timestamp
-from peer.interfaces.formatting.sections import Entry
+from peer.interfaces.views.sections import Entry
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
 

@@ -54,10 +54,10 @@ from peer.home.text import (
     format_usd,
     one_line,
 )
-from peer.interfaces.formatting.sections import Entry, Section, format_entries
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.models import ActivityEntry
+from peer.interfaces.views.sections import Entry, Section, format_entries
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
