@@ -135,3 +135,5 @@ def test_hooks_enforce_only_halts_and_the_closed_home_until_they_are_uninstalled
         assert (code, json.loads(text)["hookSpecificOutput"]["permissionDecision"]) == (0, "deny")
     alone("uninstall", "--yes")
     assert not read_hooks(kay)
+    alone("uninstall", "--purge", "--yes")
+    assert not (kay.home / "connections").exists()

@@ -147,3 +147,13 @@ def test_broken_agent_fails_the_setup_but_not_the_other_agents(laptop: PeerCli) 
     assert laptop(*PURGE, code=1).json["errors"]
     assert list_identities(str(laptop.home), "stewards")
     assert not (laptop.base / ".codex/config.toml").exists()
+
+
+@pytest.mark.costly
+def test_connect_offers_learning_until_it_is_decided(laptop: PeerCli) -> None:
+    install_programs(laptop, ".claude")
+    laptop(*SETUP)
+    connect = ("connect", "claude", "--every", "never")
+    assert "memory.learn" in laptop(*connect).stderr
+    laptop("config", "set", "memory.learn", "no")
+    assert "memory.learn" not in laptop(*connect).stderr
