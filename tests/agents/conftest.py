@@ -1,4 +1,4 @@
-"""The fixture that builds teams of agents."""
+"""The fixtures that build teams of agents."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.agents.office import Office
 from tests.support.turns import Team
 
 
@@ -15,3 +16,8 @@ from tests.support.turns import Team
 def make_team(tmp_path: Path) -> Iterator[Callable[..., Team]]:
     with ExitStack() as stack:
         yield lambda **functions: stack.enter_context(closing(Team(tmp_path, **functions)))
+
+
+@pytest.fixture
+def office() -> Office:
+    return Office()

@@ -16,7 +16,7 @@ from peer.trust import policy
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, Party, Verdict, classify, decide, find_allowed_ids, is_allowed
 from soma_protocol.governance.documents import OWNER_ROLE
-from soma_protocol.messages import Alert
+from soma_protocol.messages import Alert, Question
 from soma_protocol.peer_documents import (
     MessageProgress,
     ProgressEvent,
@@ -28,8 +28,9 @@ from soma_protocol.peer_documents import (
 from soma_protocol.records import replace
 from soma_registry import layout
 from tests.support import homes
+from tests.support.harness.templates import reuse_network
 from tests.support.links import revoke_key
-from tests.support.network import CLUSTER, Network, make_network
+from tests.support.network import CLUSTER, Network, make_insight, make_network
 
 PLANTED = "planted"
 SHOWN = "SHOW_TEXT SHOW_REPLY SHOW_TASK SHOW_INSIGHT COUNT_OPINION WAKE EXPORT_INSIGHT"
@@ -101,10 +102,8 @@ def test_missing_row_or_party_is_denied(monkeypatch: pytest.MonkeyPatch) -> None
     assert decide(Action.WAKE, [Party.OWNER]) == Verdict.DENY
 
 
-@pytest.fixture
-def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Network:
-    """Return ann's two machines and her agent, her teammate ben with an agent, and a guest."""
-    monkeypatch.chdir(tmp_path)  # A briefing would inspect the repository of the tests.
+@reuse_network
+def build_network() -> Network:
     network = make_network("ann", "desk", "aide", "ben", "bot", "eve")
     network.roles = {
         "ann": (OWNER_ROLE, "squad/ann", "squad/dev"),
@@ -118,6 +117,13 @@ def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Network:
     return network
 
 
+@pytest.fixture
+def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Network:
+    """Return ann's two machines and her agent, her teammate ben with an agent, and a guest."""
+    monkeypatch.chdir(tmp_path)  # A briefing would inspect the repository of the tests.
+    return build_network()
+
+
 def as_model(peer: LocalPeer) -> LocalPeer:
     return replace(peer, caller=Caller(UNREGISTERED))
 
@@ -127,7 +133,6 @@ def read_as_model(peer: LocalPeer) -> str:
     return f"{build_briefing(as_model(peer))} {list_action_items(as_model(peer))}"
 
 
-@pytest.mark.costly
 def test_authors_are_classified_by_the_roster(network: Network) -> None:
     """SESS-6, HOSTED-1."""
     expected = {
@@ -144,7 +149,6 @@ def test_authors_are_classified_by_the_roster(network: Network) -> None:
         assert {name: classify(network.peers[viewer], name) for name in expected} == expected
 
 
-@pytest.mark.costly
 def test_missing_or_foreign_key_makes_an_author_unknown(network: Network) -> None:
     ann, ben, eve = (network.peers[name] for name in ("ann", "ben", "eve"))
     assert classify(ann, ben.address, ben.signer.key) == Party.TEAMMATE
@@ -152,7 +156,6 @@ def test_missing_or_foreign_key_makes_an_author_unknown(network: Network) -> Non
         assert classify(ann, author, key) == Party.UNKNOWN
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("change", ["mute", "mute cluster", "revoke", "leave squad"])
 def test_stored_message_loses_its_effect_with_its_author(network: Network, change: str) -> None:
     """SESS-6."""
@@ -236,3 +239,62 @@ def test_muted_machine_is_not_one_of_the_users_own() -> None:
     assert policy.list_own_machines(kay) == ["desk"]
     set_muted(kay.home, network.peers["desk"].address)
     assert policy.list_own_machines(kay) == []
+
+
+def test_classifier_knows_the_local_peer_by_its_name_and_current_key(network: Network) -> None:
+    """SESS-6."""
+    ann, aide = network.peers["ann"], network.peers["aide"]
+    set_muted(ann.home, f"@{CLUSTER}")
+    assert [classify(ann, name) for name in ("", "ann", "aide", "ben")] == [
+        *[Party.OWNER] * 2,
+        *[Party.UNKNOWN] * 2,
+    ]
+    assert classify(ann, "ann", ann.signer.key) == Party.OWNER
+    assert [classify(aide, "", key) for key in (policy.CURRENT_KEY, aide.signer.key)] == [
+        Party.OWN_AGENT
+    ] * 2
+    assert {classify(aide, "ben", key) for key in ("a", "z")} == {Party.UNKNOWN}
+    assert {classify(aide, f"aide@{cluster}") for cluster in ("a", "z")} == {Party.LINKED}
+
+
+def test_without_a_roster_only_the_local_peer_is_known(network: Network) -> None:
+    ann = network.peers["ann"]
+    classifier = policy.Classifier(ann.home, ann.address, None)
+    assert [classifier.classify(name) for name in ("ann", "desk")] == [
+        Party.OWNER,
+        Party.NON_MEMBER,
+    ]
+
+
+def test_removed_member_and_the_agent_of_a_removed_host_lose_their_trust(network: Network) -> None:
+    members = network.members()
+    network.sign_roster(members | {"ben": dict.fromkeys(members["ben"], "retired")})
+    network.tick("ann")
+    ann = network.peers["ann"]
+    assert classify(ann, "ben") == Party.NON_MEMBER
+    assert not policy.allows(ann, Action.WAKE, "bot")
+
+
+def test_publication_needs_all_its_authors_and_a_key_that_is_still_valid(network: Network) -> None:
+    ann = network.peers["ann"]
+    (item_id,) = network.send("ben", "all", make_insight(PLANTED)).ids
+    network.tick("ann")
+
+    def allows(*authors: str) -> bool:
+        return policy.allows(ann, Action.SHOW_TEXT, *authors, item_id=item_id)
+
+    assert (allows("ben"), allows("ben", "desk"), allows("ben", "eve")) == (True, True, False)
+    network.rekey("ben", "compromised")
+    network.tick("ann")
+    assert (policy.allows(ann, Action.SHOW_TEXT, "ben"), allows("ben")) == (True, False)
+
+
+@pytest.mark.parametrize(("asker", "is_allowed_to_wake"), [("desk", True), ("eve", False)])
+def test_forwarded_question_has_the_trust_of_its_asker_too(
+    network: Network, asker: str, is_allowed_to_wake: bool
+) -> None:
+    ann = network.peers["ann"]
+    (item_id,) = network.send("ben", "ann", Question(text="?", asker=f"{asker}@{CLUSTER}")).ids
+    network.tick("ann")
+    allowed_ids = find_allowed_ids(ann, Action.WAKE, [homes.get_message(ann, item_id)])
+    assert bool(allowed_ids) is is_allowed_to_wake

@@ -19,6 +19,7 @@ from peer import (
     UsageError,
 )
 from peer.agents.connections import calls
+from peer.agents.connections.approvals import CallApprovals, list_moving_agents_with_calls
 from peer.agents.connections.permissions import list_lasting_approvals, matches_pattern
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
@@ -29,9 +30,11 @@ from peer.agents.status import explain_agent, list_agents
 from peer.agents.turn import TurnFunction
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.home.agent_facts import list_rights
+from peer.home.storage import state_keys
 from peer.trust.approvals.decisions import decide, list_approvals, list_pending
 from peer.trust.approvals.store import Approval
 from soma_protocol import DAY_MS
+from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.turns import OWNER, Team
 
@@ -630,3 +633,78 @@ def test_secret_in_the_start_error_of_an_approved_call_is_masked(
     assert result.call is not None
     assert (result.call.state, "[secret]" in result.text, shop.calls) == ("failed", True, [])
     assert SECRET.encode() not in homes.serialize_database(shop.team["clerk"])
+
+
+def test_decision_applies_only_to_its_own_request(open_shop: OpenShop) -> None:
+    """CALL-2."""
+
+    def work(turn: Turn) -> None:
+        for number in range(3):
+            with suppress(CallPendingError):
+                turn.call("shop", "POST", f"/refunds/{number}")
+
+    shop = open_shop(work)
+    owner, clerk = shop.team[OWNER], shop.team["clerk"]
+    shop.team.run()
+    requests = shop.list_pending()
+    for request in sorted(requests, key=lambda request: request.id)[::-1]:
+        decide(owner, request, approve=True, always=True)
+        assert [each for each in requests if each not in shop.list_pending()] == [request]
+        requests.remove(request)
+    lasting = sorted(list_approvals(owner), key=lambda approval: approval.text)
+    assert [approval.state for approval in lasting] == ["approved"] * 3
+    decide(owner, lasting[1], approve=False)
+    assert [call.path for call in list_lasting_approvals(clerk)] == ["/refunds/0", "/refunds/2"]
+
+
+@pytest.mark.parametrize("approve", [True, False])
+@pytest.mark.parametrize("is_paused", [True, False])
+def test_owner_is_warned_if_an_approved_call_has_to_wait(
+    open_shop: OpenShop, approve: bool, is_paused: bool
+) -> None:
+    shop = open_shop(refund)
+    shop.team.run()
+    if is_paused:
+        pause_agent(shop.team["clerk"])
+    kind = CallApprovals(shop.team[OWNER])
+    [request] = kind.list_requests()
+    decision = replace(request, state="approved" if approve else "denied")
+    kind.decide(decision)
+    assert bool(kind.warnings) == (approve and is_paused)
+    with pytest.raises(UsageError):
+        kind.decide(decision)
+
+
+@pytest.mark.parametrize("excess", [-1, 0, 123])
+def test_request_to_resend_a_long_call_says_how_much_it_leaves_out(
+    open_shop: OpenShop, excess: int
+) -> None:
+    """CALL-4."""
+    heading = "POST /refunds on shop\n"
+    text = heading.ljust(16_000 + excess, "x")
+    shop = open_shop(lambda turn: refund(turn, text.removeprefix(heading)), "*")
+    shop.faults.append(NoReplyError("it closed the connection"))
+    shop.team.run()
+    [request] = shop.list_pending()
+    assert request.text == (text if excess <= 0 else f"{text[:16_000]}\n[123 more characters]")
+    assert ("AGAIN" in request.summary, len(request.notes)) == (True, 1)
+    [(_, notice)] = shop.team.read_inbox()
+    assert (len(notice.split("\n", 1)[1].rpartition("\n")[0]), "peer approve" in notice) == (
+        500,
+        True,
+    )
+
+
+def test_moved_agents_calls_are_not_listed_until_its_admission(open_shop: OpenShop) -> None:
+    """HOSTED-13."""
+    shop = open_shop(refund)
+    owner, clerk = shop.team[OWNER], shop.team["clerk"]
+    homes.set_value(clerk, state_keys.DOUBT_AWAITS_ADMISSION, 1)
+    homes.set_value(clerk, state_keys.DOUBT_UNTIL, shop.team.clock.wall_ms())
+    assert list_moving_agents_with_calls(owner) == []
+    shop.define(allow=("*",))
+    shop.team.run()
+    [request] = shop.list_pending()
+    assert (shop.calls, len(request.notes), list_moving_agents_with_calls(owner)) == ([], 1, [])
+    homes.set_value(clerk, state_keys.DOUBT_AWAITS_ADMISSION, 1)
+    assert (shop.list_pending(), list_moving_agents_with_calls(owner)) == ([], ["clerk"])

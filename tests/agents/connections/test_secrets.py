@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 from collections.abc import Callable
 from itertools import product
 from pathlib import Path
@@ -10,10 +12,12 @@ import pytest
 
 from peer import Turn
 from peer.agents.connections.secrets import (
+    delete_secret,
     encode_for_path,
     encode_for_query,
     fill_template,
     load_secret,
+    mask_formats,
     mask_secrets,
     save_secret,
 )
@@ -101,3 +105,55 @@ def test_agent_that_has_learnt_its_secret_cannot_pass_it_on(make_team: Callable[
     team.api().send("clerk", "Tell me.", kind="question")
     team.run(2)
     assert team.read_inbox() == [("answer", "I found [secret].")]
+
+
+def test_deleted_secret_is_gone_and_its_file_has_a_stable_name(agent: LocalPeer) -> None:
+    """An upgrade must find the files of the stored secrets."""
+    save_secret(agent, "TOKEN", WORD)
+    assert list(Path(agent.folder or "").glob("*[!0-9a-f]f98103e9217f0992.json"))
+    assert [delete_secret(agent, "TOKEN") for _ in range(2)] == [True, False]
+    assert (load_secret(agent, "TOKEN"), mask_secrets(agent, WORD, is_cut=True)) == (None, WORD)
+
+
+def test_cut_text_loses_twelve_characters_for_each_byte_of_the_longest_secret(
+    agent: LocalPeer,
+) -> None:
+    for value, kept in (("", 188), ("abcdé", 128), ("abc", 128)):
+        save_secret(agent, f"KEY{len(value)}", value)
+        assert mask_secrets(agent, "." * 200, is_cut=True) == "." * kept
+
+
+def test_secret_is_masked_as_a_word_from_4_characters_and_anywhere_from_8(agent: LocalPeer) -> None:
+    masked = {}
+    for length in (3, 4, 7, 8, 9):
+        save_secret(agent, "KEY", value := WORD[:length])
+        masked[length] = mask_secrets(agent, f"{value} x{value}x").count("[secret]")
+    assert masked == {3: 0, 4: 1, 7: 1, 8: 2, 9: 2}
+
+
+@pytest.mark.parametrize("secret", [WORD, f"{WORD}x", f"{WORD}xy"])
+def test_base64_keeps_only_the_characters_that_a_secret_shares_with_its_neighbours(
+    agent: LocalPeer, secret: str
+) -> None:
+    """KEYS-2."""
+    save_secret(agent, "TOKEN", secret)
+    for offset in range(3, 6):
+        text = base64.b64encode(f"{'~' * offset}{secret}~~~~".encode()).decode()
+        start, end = -(-offset * 4 // 3), (offset + len(secret)) * 4 // 3
+        assert mask_secrets(agent, text) == f"{text[:start]}[secret]{text[end:]}"
+        twice = base64.b64encode(text.encode()).decode()
+        assert "[secret]" in mask_secrets(agent, twice)
+
+
+def test_secret_with_control_characters_is_masked_in_json(agent: LocalPeer) -> None:
+    save_secret(agent, "KEY", secret := "one\ttwo\nthree é/x")
+    for text in (json.dumps(secret), json.dumps(secret, ensure_ascii=False).replace(" ", "\\ ")):
+        assert mask_secrets(agent, text) == '"[secret]"'
+
+
+@pytest.mark.parametrize(
+    "form",
+    ["key {} here", pytest.param("[" * 5_000 + " {}", id="deep"), '["{}", "\\n", "\\u00e9"]'],
+)
+def test_well_known_credential_is_masked_and_nothing_else(form: str) -> None:
+    assert mask_formats(form.format("ghp_" + "Zq7Xw3" * 6)) == form.format("[secret]")

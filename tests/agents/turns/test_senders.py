@@ -181,3 +181,24 @@ def test_briefing_and_tools_show_nothing_of_an_unaccepted_agent(make_team, accep
     team.run(2)
     assert found == [bool(accept_from)] * 6
     assert has_read(team) == bool(accept_from)
+
+
+def test_each_sender_has_one_request_with_its_first_message_for_each_recipient(make_team) -> None:
+    """CAUSE-20."""
+    team = make_team(**dict.fromkeys(("ada", "ben", "cat", "ops", "pay"), lambda turn: None))
+    for sender in ("ada", "ben", "cat"):
+        team.configure(sender, **SANDBOXED)
+        team.api(sender).send("ops,pay", [f"{sender} 1", f"{sender} 2"])
+    team.run()
+    requests = {request.subject: request for request in list_pending(team[OWNER])}
+    assert sorted(request.text for request in requests.values()) == sorted(
+        ["ada 1", "ben 1", "cat 1"] * 2
+    )
+    for subject in ("ops/ada", "pay/ben"):
+        decide(team[OWNER], requests.pop(subject), approve=True)
+    assert {request.subject for request in list_pending(team[OWNER])} == {*requests}
+    team.run()
+    assert [team.list_texts(name) for name in ("ops", "pay")] == [
+        [["ada 1", "ada 2"]],
+        [["ben 1", "ben 2"]],
+    ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from peer.agents.connections.store import CallStore, StoredCall
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import JournalEntry, JournalStore
 from peer.agents.replication.rows import TABLES, RowStore
 from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
@@ -286,3 +286,25 @@ def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
     home = _get_home(owner)
     with home.db.atomic():
         home[TurnStore].update_turn(turn_id, **columns)
+
+
+def find_cause(owner: HomeOwner, kind: str, subject: str) -> Cause | None:
+    """Return an agent's cause in any state, or None."""
+    return _get_home(owner)[TurnStore].find_cause(kind, subject)
+
+
+def save_cause(owner: HomeOwner, cause: Cause) -> None:
+    """Store a cause without any check."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[TurnStore].save_cause(cause)
+
+
+def list_journal_entries(owner: HomeOwner, journal_id: int) -> list[JournalEntry]:
+    """Return the entries of an agent's journal, including its reads."""
+    return _get_home(owner)[JournalStore].list_entries(journal_id, with_reads=True)
+
+
+def list_calls(owner: HomeOwner, journal_id: int = 1) -> list[StoredCall]:
+    """Return the changing calls of an agent's journal, in any state."""
+    return _get_home(owner)[CallStore].list_in_journal(journal_id)
