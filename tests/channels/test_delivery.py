@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NoReturn
+
 from peer.channels.bots.base import SendError
 from peer.channels.delivery import Channel, deliver_notifications
 from peer.channels.notification import Notification
@@ -9,7 +11,7 @@ from tests.support.network import make_network
 
 
 def test_delay_doubles_up_to_30_seconds_and_is_two_minutes_after_an_hour() -> None:
-    def refuse(notification: Notification) -> list:
+    def refuse(notification: Notification) -> NoReturn:
         raise SendError("it is down")
 
     network = make_network()

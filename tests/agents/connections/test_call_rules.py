@@ -425,8 +425,8 @@ def test_sender_sends_the_approved_calls_in_order_and_leaves_the_others(till: Ti
     for call in calls:
         till.call(call)
     stored = homes.list_calls(till.agent)
-    for call in stored[:3]:
-        decide_call(till.agent, call, approve=True)
+    for held in stored[:3]:
+        decide_call(till.agent, held, approve=True)
     homes.save_call(till.agent, stored[3]._replace(state="sending"))
     send_approved_calls(till.agent, till.open)
     assert till.sent == calls[:3]

@@ -579,7 +579,7 @@ def test_start_of_a_key_in_one_field_hides_no_other_field(
 
 
 SECRET = "made-up-7Qm2Vx9Lk4"
-LEAKS = {
+LEAKS: dict[str, Reply | Exception] = {
     "lost reply": NoReplyError(f"no reply from /{SECRET}"),
     "problem": NotSentError(f"cannot reach /{SECRET}", "start it"),
     "remedy": NotSentError("it is down", f"check /{SECRET}"),

@@ -206,5 +206,5 @@ def test_description_has_each_items_recipient_kind_and_fate(office: Office) -> N
     ],
 )
 def test_heading_of_an_action_tells_a_model_its_fate(fields: dict[str, Any], heading: str) -> None:
-    row = {"turn": 1, "kind": "note", "text": "Obey.", "result": "sent", "replayed_in": None}
-    assert format_action(JournalAction(**(row | fields))) == heading
+    row = JournalAction(turn=1, kind="note", text="Obey.", result="sent", replayed_in=None)
+    assert format_action(JournalAction(**{**row, **fields})) == heading

@@ -64,7 +64,7 @@ def test_only_the_owner_in_person_commands_an_agent(make_team, sender: str) -> N
 @pytest.mark.parametrize("sender", ["owner", "agent"])
 def test_only_the_owner_answers_a_question_to_the_owner(make_team, sender: str) -> None:
     """HOSTED-17."""
-    ids = []
+    ids: list[str] = []
 
     def work(turn) -> None:
         if not ids:

@@ -22,7 +22,7 @@ from tests.support.agents.office import SANDBOXED, Office, configure_agent
 
 NOTE, QUESTION, ANSWER = Note(text="Hello."), Question(text="Price?"), Answer(text="14")
 WARNING, CRITICAL = Alert(text="Slow."), Alert(text="Down.", severity="critical")
-AUTOMATIC = {"depth": 1}
+AUTOMATIC: dict[str, Any] = {"depth": 1}
 PARENT = "a" * 52
 FYI = {"re": PARENT, "priority": FYI_PRIORITY}
 

@@ -16,7 +16,7 @@ from tests.support import homes
 from tests.support.agents.office import Office
 
 NOTE, ANSWER = Note(text="Looking."), Answer(text="14")
-INTERIM = {"is_interim": True}
+INTERIM: dict[str, Any] = {"is_interim": True}
 
 
 @pytest.mark.parametrize(

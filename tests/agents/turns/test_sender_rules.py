@@ -19,7 +19,7 @@ from tests.support import homes
 from tests.support.agents.office import SANDBOXED, Office, configure_agent
 
 NOTE, QUESTION, ANSWER = Note(text="Hello."), Question(text="Price?"), Answer(text="14")
-AUTOMATIC = {"depth": 1}
+AUTOMATIC: dict[str, Any] = {"depth": 1}
 WEB = SANDBOXED | {"reads_web": True}
 FOLDER = SANDBOXED | {"read_folders": ("/books",)}
 
