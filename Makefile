@@ -25,6 +25,7 @@ CREATED := $(VENV)/.made
 RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
+MUTANTS := $(VENV)/.mutants
 SRT      = $$($(BIN)/python -c 'from peer.engines.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
 PYTEST  := $(BIN)/python -m pytest --dist worksteal
 FAST    := -m 'not integration and not slow'
@@ -51,7 +52,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 .PHONY: help venv demo test test-changed test-integration test-core test-optional test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
-        sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
+        sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
         networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
 
 help:  ## List the targets
@@ -104,6 +105,9 @@ coverage-all: model  ## Enforce the line and branch coverage by all tiers togeth
 	$(BIN)/python -m coverage combine --quiet
 	$(BIN)/python -m coverage report --include='protocol/*,registry/*' --fail-under=100
 	$(BIN)/python -m coverage report --include='peer/*' --fail-under=90
+
+mutants: $(MUTANTS)  ## Check that `make test` notices faults in the agents' code; SEED=2 COUNT=200 selects
+	$(BIN)/python -m tests.mutation $(if $(SEED),--seed $(SEED)) $(if $(COUNT),--count $(COUNT))
 
 lint: $(DEV)  ## Check style and banned APIs with ruff
 	$(BIN)/ruff check .
@@ -251,7 +255,7 @@ check-full: check test-optional test-without  ## Also run the rest; before a rel
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins
-	build/pins/bin/python -m pip --disable-pip-version-check install --quiet '.[dev,bench]'
+	build/pins/bin/python -m pip --disable-pip-version-check install --quiet '.[dev,bench,mutants]'
 	{ sed '/^[^#]/,$$d' constraints.txt; \
 	  build/pins/bin/python -m pip freeze --exclude soma-network; } > build/constraints.txt
 	mv build/constraints.txt constraints.txt && rm -rf build/pins
@@ -280,4 +284,8 @@ $(DEV): $(INPUTS)
 
 $(BENCH): $(INPUTS)
 	$(INSTALL) -e '.[dev,bench]'
+	@touch $(RUNTIME) $(DEV) $@
+
+$(MUTANTS): $(INPUTS)
+	$(INSTALL) -e '.[dev,mutants]'
 	@touch $(RUNTIME) $(DEV) $@
