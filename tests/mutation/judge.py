@@ -1,8 +1,8 @@
 """Run the tests against each mutant of a sample. This rewrites modules, so it runs in a copy.
 
 1. The unit tests of `make test` in `SUITES` run once, must pass, and have their lines recorded.
-2. Each mutant meets the tests that reach its line, until one fails. Leaving out the rest of
-   `make test` can only lower the rate.
+2. Each mutant meets the cheapest tests that reach its line, until one fails. Leaving out the rest
+   of `make test` can only lower the rate.
 3. Only a failed test kills a mutant. If the tests cannot be run, it counts as a survivor. One that
    cannot be imported, or that `equivalent.toml` lists, is replaced by the next.
 
@@ -42,8 +42,9 @@ SUITES = ("tests/agents", "tests/trust/test_policy.py")
 MIN_KILLED_PERCENT = 90
 _UNIT_TESTS = "not integration and not slow and not journey"
 # A unit test takes about a second, so only an endless loop reaches its timeout.
-_OPTIONS = ("-m", _UNIT_TESTS, "--timeout=30", "-qq", "--tb=line")
+_OPTIONS = ("-m", _UNIT_TESTS, "--timeout=30", "-qq", "--tb=short")
 _RUN_TIMEOUT_S = 1_800
+_MAX_TESTS = 120  # For one mutant. Some lines run in every test, and a survivor would take minutes.
 
 
 class Trace(NamedTuple):
@@ -65,14 +66,15 @@ class Judge:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
-            self._failure = report.nodeid
+            errors = re.findall(r"(?m)^E +(.{1,100})", report.longreprtext)
+            self._failure = " ".join([report.nodeid, *(f"({error})" for error in errors[:1])])
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         self._items = {item.nodeid: item for item in session.items}
         print(f"Running {len(self._items)} tests without a mutant.", flush=True)
         traces = None if session.testsfailed else _call_in_fork(self._trace_tests)
         if not isinstance(traces, dict):
-            pytest.exit(f"{traces or 'pytest'} fails without a mutant; make `make test` pass first")
+            pytest.exit(f"the tests fail without a mutant; make `make test` pass first: {traces}")
         equivalent = _load_equivalent_mutants()
         for mutant in self._mutants:
             place = mutant.place
@@ -166,16 +168,18 @@ def _find_code(parent: CodeType, name: str, line: int) -> list[CodeType]:
 
 
 def _select_tests(mutant: Mutant, traces: dict[str, Trace]) -> list[str]:
-    """Return the tests that can notice a mutant, first the cheap ones that dwell on its module."""
+    """Return the tests that can notice a mutant, first cheap ones that run rare lines near it."""
     place = mutant.place
+    lines = {test_id: trace.lines.get(place.path, set()) for test_id, trace in traces.items()}
+    counts = Counter(line for numbers in lines.values() for line in numbers)
+    weights = {line: 1 / count / (1 + abs(line - place.line)) for line, count in counts.items()}
     costs = {
-        test_id: trace.cpu_s / len(lines)
-        for test_id, trace in traces.items()
-        if (lines := trace.lines.get(place.path))
+        test_id: traces[test_id].cpu_s / sum(weights[line] for line in numbers)
+        for test_id, numbers in lines.items()
         # A constant or a default value is evaluated on import, before any test.
-        if place.line in lines or not place.function
+        if place.line in numbers or (numbers and not place.function)
     }
-    return sorted(costs, key=costs.__getitem__)
+    return sorted(costs, key=costs.__getitem__)[:_MAX_TESTS]
 
 
 def _call_in_fork(function: Callable[[], object]) -> Any:

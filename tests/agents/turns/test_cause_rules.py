@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from peer.agents.journal.mail import attach_journal
 from peer.agents.runner import lifecycle
 from peer.agents.turns import causes
 from peer.agents.turns.limits import pause_agent
@@ -291,3 +292,40 @@ def test_request_is_held_from_the_tenth_turn_of_a_chain(
 def test_dropped_cause_never_returns(office: Office, event: Any) -> None:
     with pytest.raises(ValueError), office.agent.home.transaction():
         apply_event(office.agent, Cause("message", PARENT, "dropped", 0), event)
+
+
+@pytest.mark.parametrize(
+    ("kind", "author", "to", "event", "is_due"),
+    [
+        ("message", "ben", "clerk", "succeed", True),
+        ("message", "ben", "clerk", "drop", True),
+        ("message", "ben", "clerk", "wait", False),
+        ("message", "ben", "all", "succeed", False),
+        ("message", "clerk", "reader", "succeed", False),
+        ("alert", "ben", "clerk", "succeed", False),
+        ("silence", "ben", "clerk", "succeed", False),
+    ],
+)
+def test_sender_of_a_direct_message_gets_a_receipt_when_it_is_finished(
+    office: Office, kind: str, author: str, to: str, event: Any, is_due: bool
+) -> None:
+    note_id = office.receive(author, NOTE, to)
+    with office.agent.home.transaction():
+        apply_event(office.agent, Cause(kind, note_id, "pending", 0), event)
+    assert homes.list_due_receipts(office.agent) == [office.network.peers[author].address] * is_due
+
+
+@pytest.mark.parametrize(("reuse_count", "age_ms"), [(0, 1), (1, 1), (1, 0), (1, -1)])
+def test_publication_for_an_earlier_holder_of_the_name_is_no_outcome(
+    office: Office, reuse_count: int, age_ms: int
+) -> None:
+    if reuse_count:
+        office.network.reuse_name("clerk")
+        office.agent = office.network.peers["clerk"]
+        configure_agent(office.agent)
+        attach_journal(office.agent)
+        office.network.run_rounds(1, hours=0, only=["clerk", "kay", "ben"])
+    _, question_id = office.await_answer("all")
+    homes.set_value(office.agent, state_keys.AGENT_ADDED_AT, office.clock.wall_ms() + age_ms)
+    answer_id = office.receive("ben", ANSWER, "all", re=question_id)
+    assert (office.get_state(answer_id) is None) == (reuse_count > 0 and age_ms > 0)

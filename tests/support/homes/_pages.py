@@ -171,3 +171,8 @@ def mark_unwritten(owner: HomeOwner, page: SentPageRow) -> None:
     """Mark an outgoing page as not yet written to the shared folder."""
     with _get_home(owner).db.atomic():
         _get_home(owner).sent.mark_unwritten([page.row_id])
+
+
+def list_due_receipts(owner: HomeOwner) -> list[str]:
+    """Return the addresses of the authors for whom a receipt has to be written."""
+    return _get_home(owner).received.list_due_receipts()
