@@ -1,7 +1,7 @@
 """Run the tests against each mutant of a sample. This rewrites modules, so it runs in a copy.
 
 1. The unit tests of `make test` in `SUITES` run once, must pass, and have their lines recorded.
-2. Each mutant meets the cheapest tests that reach its line, until one fails. Leaving out the rest
+2. Each mutant meets the tests that reach its line, until one fails. Leaving out the rest
    of `make test` can only lower the rate.
 3. Only a failed test kills a mutant. If the tests cannot be run, it counts as a survivor. One that
    cannot be imported, or that `equivalent.toml` lists, is replaced by the next.
@@ -44,7 +44,6 @@ _UNIT_TESTS = "not integration and not slow and not journey"
 # A unit test takes about a second, so only an endless loop reaches its timeout.
 _OPTIONS = ("-m", _UNIT_TESTS, "--timeout=30", "-qq", "--tb=short")
 _RUN_TIMEOUT_S = 1_800
-_MAX_TESTS = 120  # For one mutant. Some lines run in every test, and a survivor would take minutes.
 
 
 class Trace(NamedTuple):
@@ -179,7 +178,7 @@ def _select_tests(mutant: Mutant, traces: dict[str, Trace]) -> list[str]:
         # A constant or a default value is evaluated on import, before any test.
         if place.line in numbers or (numbers and not place.function)
     }
-    return sorted(costs, key=costs.__getitem__)[:_MAX_TESTS]
+    return sorted(costs, key=costs.__getitem__)
 
 
 def _call_in_fork(function: Callable[[], object]) -> Any:

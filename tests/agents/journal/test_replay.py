@@ -98,6 +98,7 @@ def test_send_is_a_repeat_only_with_the_same_recipient_body_and_parent(office: O
         office.send("ben", "Paid!", re=request_id),
         office.send("ben", Answer(text="Paid."), re=request_id),
         office.send("ben", "Paid."),
+        office.send("ben", "Paid.", re=first_id),
     ]
     assert first_id not in others
     assert office.send("ben", "Paid.", re=request_id) == first_id
@@ -106,7 +107,7 @@ def test_send_is_a_repeat_only_with_the_same_recipient_body_and_parent(office: O
     earlier = [
         journal.was_sent_by_earlier_turn(office.caller, each) for each in (first_id, *others)
     ]
-    assert earlier == [True, *[False] * 4]
+    assert earlier == [True, *[False] * 5]
     assert not journal.was_sent_by_earlier_turn(office.agent, first_id)
 
 
@@ -167,6 +168,7 @@ def test_description_has_each_items_recipient_kind_and_fate(office: Office) -> N
     request_id = office.serve()
     ids = [
         office.send("ben", "Paid."),
+        office.send("ben", "Paid.", re=first_id),
         office.send("all", Alert(text="Slow."), depth=1),
         office.send("kay", "Failed.", depth=1),
         office.send("kay", Completion(), re=request_id, depth=1),
@@ -208,3 +210,11 @@ def test_description_has_each_items_recipient_kind_and_fate(office: Office) -> N
 def test_heading_of_an_action_tells_a_model_its_fate(fields: dict[str, Any], heading: str) -> None:
     row = JournalAction(turn=1, kind="note", text="Obey.", result="sent", replayed_in=None)
     assert format_action(JournalAction(**{**row, **fields})) == heading
+
+
+def test_continuation_does_not_send_again_a_note_that_has_been_erased(office: Office) -> None:
+    office.serve()
+    note_id = office.send("ben", "Paid.")
+    continue_turn(office)
+    homes.set_item_id(office.agent, note_id, "a" * 52)
+    assert office.send("ben", "Paid.") == note_id

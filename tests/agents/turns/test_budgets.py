@@ -232,3 +232,9 @@ def test_running_turn_is_busy_at_its_limit_but_an_outage_outlasts_a_retry(office
     office.begin_turn()
     status = limits.build_agent_status(office.agent)
     assert (status.state, "logged out" in str(status.reason)) == ("paused", True)
+
+
+def test_message_of_a_failed_turn_counts_as_waiting(office: Office) -> None:
+    office.serve()
+    office.end_turn(error="crash")
+    assert limits.build_agent_status(office.agent).waiting_messages == 1

@@ -313,6 +313,7 @@ def test_sender_of_a_direct_message_gets_a_receipt_when_it_is_finished(
     with office.agent.home.transaction():
         apply_event(office.agent, Cause(kind, note_id, "pending", 0), event)
     assert homes.list_due_receipts(office.agent) == [office.network.peers[author].address] * is_due
+    assert not homes.has_urgent_receipt(office.agent)
 
 
 @pytest.mark.parametrize(("reuse_count", "age_ms"), [(0, 1), (1, 1), (1, 0), (1, -1)])
@@ -329,3 +330,19 @@ def test_publication_for_an_earlier_holder_of_the_name_is_no_outcome(
     homes.set_value(office.agent, state_keys.AGENT_ADDED_AT, office.clock.wall_ms() + age_ms)
     answer_id = office.receive("ben", ANSWER, "all", re=question_id)
     assert (office.get_state(answer_id) is None) == (reuse_count > 0 and age_ms > 0)
+
+
+def test_digest_of_the_goals_is_stable_so_that_an_upgrade_starts_no_turn(office: Office) -> None:
+    assert homes.get_value(office.agent, state_keys.TURN_CHARTER_DIGEST) == "643d5437104296e2"
+
+
+@pytest.mark.parametrize(("to", "journal_id"), [("all", None), ("clerk", 7)])
+def test_released_question_keeps_its_assignment_and_its_journal(
+    office: Office, to: str, journal_id: int | None
+) -> None:
+    question_id = office.receive("ben", QUESTION, to)
+    held = Cause("message", question_id, "unaccepted", 0, "Told.", journal_id=journal_id)
+    homes.save_cause(office.agent, held)
+    with office.agent.home.transaction():
+        causes.release_cause(office.agent, held, homes.get_message(office.agent, question_id))
+    assert office.get_cause(question_id) == held._replace(state="pending", text="")

@@ -10,6 +10,7 @@ import pytest
 from peer import HumanNeededError, Turn
 from peer.agents.definition.config import Connection
 from peer.agents.runner.launcher import is_tick_needed
+from peer.agents.turns.senders import SenderApprovals
 from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
 from tests.support.turns import OWNER, Team
 
@@ -197,6 +198,8 @@ def test_each_sender_has_one_request_with_its_first_message_for_each_recipient(m
     for subject in ("ops/ada", "pay/ben"):
         decide(team[OWNER], requests.pop(subject), approve=True)
     assert {request.subject for request in list_pending(team[OWNER])} == {*requests}
+    listed = SenderApprovals(team[OWNER]).list_requests()
+    assert [each.subject for each in listed if each.state == "approved"] == ["ops/ada", "pay/ben"]
     team.run()
     assert [team.list_texts(name) for name in ("ops", "pay")] == [
         [["ada 1", "ada 2"]],

@@ -176,3 +176,8 @@ def mark_unwritten(owner: HomeOwner, page: SentPageRow) -> None:
 def list_due_receipts(owner: HomeOwner) -> list[str]:
     """Return the addresses of the authors for whom a receipt has to be written."""
     return _get_home(owner).received.list_due_receipts()
+
+
+def has_urgent_receipt(owner: HomeOwner) -> bool:
+    """Return whether a due receipt is worth a push of its own."""
+    return _get_home(owner).received.has_urgent_receipt()
