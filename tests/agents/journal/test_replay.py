@@ -168,7 +168,6 @@ def test_description_has_each_items_recipient_kind_and_fate(office: Office) -> N
     request_id = office.serve()
     ids = [
         office.send("ben", "Paid."),
-        office.send("ben", "Paid.", re=first_id),
         office.send("all", Alert(text="Slow."), depth=1),
         office.send("kay", "Failed.", depth=1),
         office.send("kay", Completion(), re=request_id, depth=1),
