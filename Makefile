@@ -50,7 +50,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help venv demo test test-changed test-integration test-core test-optional test-without test-slow test-latest coverage coverage-all model static \
+.PHONY: help venv demo test test-changed test-integration test-core test-rest test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
         networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
@@ -73,11 +73,11 @@ test-changed: model  ## Run the tests that your changes can affect, except slow 
 test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/coding/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
 
-test-core: model  ## Run the core's integration tests, and the costly unit tests of the optional parts
-	$(PYTEST) -n $(TESTERS) -m 'integration and not slow and (costly or not optional)' $(TESTS)
+test-core: model  ## Run the integration tests of the core as it ships, except a few long ones
+	$(PYTEST) -n $(TESTERS) -m 'integration and not slow and not full' $(TESTS)
 
-test-optional: model  ## Run the other integration tests of the coding tools and the extensions
-	$(PYTEST) -n $(TESTERS) -m 'integration and not slow and optional and not costly' $(TESTS)
+test-rest: model  ## Run the other integration tests: those, and the optional parts'
+	$(PYTEST) -n $(TESTERS) -m 'integration and not slow and full' $(TESTS)
 
 test-without: $(DEV)  ## Test a copy without the coding tools and the extensions; REMOVE=coding keeps the latter
 	$(BIN)/python -m tests.support.harness.removal $(REMOVE) --dist worksteal -n $(TESTERS) -m '$(MARKS)' $(TESTS)
@@ -251,7 +251,7 @@ static: format-check lint types layers sample-is-current docs  ## Run the checks
 
 check: static test test-core  ## Run every check that a change must pass
 
-check-full: check test-optional test-without  ## Also run the rest; before a release, and after a change to coding or engines
+check-full: check test-rest test-without  ## Also run the rest; before a release, and after a change to coding or engines
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins

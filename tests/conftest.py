@@ -35,7 +35,24 @@ pytest_plugins = [
 PACKAGES = ("peer", "protocol", "registry")
 EXTENSIONS = {manifest.name for manifest in list_manifests()}
 _EMBEDDING_MODULE = "peer.extensions.search.embedding"
-OPTIONAL_SUITES = ("tests/coding/", "tests/extensions/")
+# The integration tests below these paths run only in `.ci/run full`, so that `.ci/run` takes less
+# than half an hour. So do those that are marked as needing an optional part.
+FULL_RUN_PATHS = (
+    "tests/coding/",
+    "tests/extensions/",
+    # These test the test harness.
+    "tests/architecture/test_process_checks.py",
+    "tests/architecture/test_tiers.py",
+    # These are campaigns and large networks, whose mechanisms have smaller tests too.
+    "tests/fuzz/",
+    "tests/home/git_remote/test_commands.py",
+    "tests/knowledge/gossip/test_halts.py",
+    "tests/knowledge/gossip/test_hierarchy.py",
+    "tests/simulation/test_cases.py",
+    "tests/simulation/test_gossip_",
+    "tests/simulation/test_regressions.py",
+    "tests/simulation/test_three_clusters.py",
+)
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.
 UNCACHED_SUITES = {
@@ -83,14 +100,14 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that the Hypothesis profile scales and those of optional parts, and sort."""
+    """Mark the tests that the Hypothesis profile scales and those of the full run, and sort."""
     for item in items:
         if isinstance(item, pytest.Function) and (
             is_hypothesis_test(item.obj) or not SAMPLERS.isdisjoint(vars(item.module))
         ):
             item.add_marker("sampled")
-        if item.nodeid.startswith(OPTIONAL_SUITES):
-            item.add_marker("optional")
+        if item.nodeid.startswith(FULL_RUN_PATHS) or item.get_closest_marker("extensions"):
+            item.add_marker("full")
     # The longest tests go first, so that parallel workers finish together.
     items.sort(key=_get_timeout_s, reverse=True)
 
