@@ -23,7 +23,7 @@ def test_only_the_listed_modules_create_tasks(root: Path) -> None:
         path.relative_to(package)
         .with_suffix("")
         .as_posix()
-        .removeprefix("extensions/"): path.read_text(encoding="utf-8")
+        .removeprefix("coding/"): path.read_text(encoding="utf-8")
         for path in package.rglob("*.py")
     }
     for pattern, allowed in ALLOWED_MODULES.items():

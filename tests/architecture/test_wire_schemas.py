@@ -35,7 +35,7 @@ from soma_protocol import canonical, wire
 from soma_protocol.copies import CopyManifest, Part, Update
 from soma_protocol.errors import RuleError
 from soma_protocol.live import ReportedStep, StepReport, Watch
-from soma_protocol.messages import Body, Item, TaskNotifier
+from soma_protocol.messages import Body, Item
 from soma_protocol.page import verify_page
 from soma_protocol.peer_documents import Heartbeat, sign_peer_document, verify_heartbeat
 from soma_protocol.records import replace
@@ -90,7 +90,6 @@ EXTENSION_BODIES: tuple[Body, ...] = (
     ),
     TaskEvent(task=SALT, term=1, attempt=1, action="result", text="cleaned"),
     TaskCommits(coordinator="core@lab.eu", submitter="scout@lab.eu", repository=SALT),
-    TaskNotifier(ciphertext="AAAA"),
 )
 SECTIONS = {
     "work": Capacity(free_slots=1, leases=(f"{SALT}:1",)),

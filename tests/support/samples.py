@@ -60,6 +60,7 @@ from soma_protocol.messages import (
     Research,
     Retraction,
     Sharing,
+    TaskNotifier,
     UserDecision,
     build_item,
 )
@@ -135,6 +136,7 @@ BODIES: tuple[Body, ...] = (
     Handover(key="A" * 43),
     Control(action="pause"),
     ControlResult(is_applied=True, text="books is paused"),
+    TaskNotifier(ciphertext="AAAA"),
 )
 
 CHARTER = Charter(
