@@ -51,7 +51,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help venv demo test test-changed test-integration test-core test-rest test-without test-slow test-latest coverage coverage-all model static \
-        lint format format-check types layers sample \
+        lint format format-check types types-portable layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
         networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
 
@@ -119,8 +119,10 @@ format: $(DEV)  ## Format the code and apply safe lint fixes
 format-check: $(DEV)  ## Check the formatting
 	$(BIN)/ruff format --check .
 
-types: $(DEV)  ## Check types with mypy in strict mode; the product also for Windows and macOS
+types: $(DEV)  ## Check types with mypy in strict mode
 	$(BIN)/mypy --platform linux
+
+types-portable: $(DEV)  ## Check the product's types for Windows and macOS
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(PRODUCT)
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin $(PRODUCT)
 
@@ -251,7 +253,7 @@ static: format-check lint types layers sample-is-current docs  ## Run the checks
 
 check: static test test-core  ## Run every check that a change must pass
 
-check-full: check test-rest test-without  ## Also run the rest; before a release, and after a change to coding or engines
+check-full: check types-portable test-rest test-without  ## Also run the rest; before a release, and after a change to coding or engines
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins

@@ -29,6 +29,7 @@ jobs:
         include:
           - target: static
           - target: ${{ github.event_name == 'schedule' && 'test-slow' || 'test' }}
+          - target: types-portable
           - target: coverage
           - target: test-without
           - {target: test-integration, tests: "tests/[ab]*/"}
