@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from peer.engines.sandbox.doctor import check_sandbox
 from peer.engines.sandbox.probe import update_sandbox_problem
-from peer.home.storage.paths import list_identities
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import list_identities, select_identity
 from tests.support.peer_cli import NAMES, PeerCli, make_network
-from tests.support.tasks.cli import open_local_peer
 
 
 @pytest.fixture
@@ -25,7 +26,8 @@ def test_working_sandbox_clears_the_warning_of_every_local_peer(
     monkeypatch.setenv("PEER_WORK_SANDBOX", "on")
     monkeypatch.setattr("peer.engines.sandbox.doctor.find_missing_programs", list)
     monkeypatch.setattr("peer.engines.sandbox.doctor.run_probe", lambda peer: None)
-    with open_local_peer(peer, "scout") as scout:
+    scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
+    with closing(scout.home):
         update_sandbox_problem(scout, is_restricting=True)
     assert "no sandbox" in peer("status", "attention", "--as", "scout").stdout
     list(check_sandbox(list_identities(str(peer.home), "peers")))
