@@ -537,7 +537,7 @@ def test_erasure_during_the_absence_of_an_extension_applies_on_its_return(
     monkeypatch.setattr("peer.home.storage.mail.erasures.list_hooks", lambda _: [ReturnedHooks()])
     db = network.peers["scout"].home.db
     with db.transaction():
-        db.write("UPDATE key_value SET value = 0 WHERE name = 'extension_tables'")
+        db.write("UPDATE key_value SET value = -1 WHERE name = 'extension_tables'")
     db._ensure_extension_tables()
     network.run_rounds(2)
     assert erased_ids == [secret]

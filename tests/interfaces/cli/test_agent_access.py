@@ -101,7 +101,7 @@ def test_agent_that_runs_a_command_for_humans_gets_exit_code_6(
 _AGENT_COMMANDS = {
     "core": (
         "demo, agent list, agent propose, charter show, config schedule, doctor, "
-        "help, inbox, knowledge add, knowledge ask, knowledge feed, knowledge rate, "
+        "help, hook, inbox, knowledge add, knowledge ask, knowledge feed, knowledge rate, "
         "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
         "message alert, message announce, "
         "message erase, message reply, message show, message trace, network show, "
@@ -110,7 +110,7 @@ _AGENT_COMMANDS = {
         "status spend, steward approvals, tick"
     ),
     "coding": (
-        "agent engines, agent sessions, do, handoff start, hook, knowledge export, status report, "
+        "agent engines, agent sessions, do, handoff start, knowledge export, status report, "
         "task answer, task cancel, task diff, task fetch, task list, task log, task plan, "
         "task retry, task show, task tell, work"
     ),

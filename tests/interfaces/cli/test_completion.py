@@ -25,7 +25,7 @@ def complete(cli: PeerCli, line: str, **variables: str) -> list[str]:
         ("inb", ["inbox"]),
         ("help agent pa", ["pause"]),
         ("network link a", ["add"]),
-        ("status rep", ["report"]),
+        pytest.param("status rep", ["report"], marks=pytest.mark.extensions("coding")),
         ("send --rep", ["--reply-to"]),
         ("--turn none --version send --help --file missing --kind q", ["question"]),
         ("config completion z", ["zsh"]),
