@@ -92,7 +92,7 @@ def mark_unknown(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
 
 def find_withdrawal_reason(agent: LocalPeer, call: StoredCall) -> str:
     """Return why an open call must not be sent any more, or ""."""
-    if not agent.home[TurnStore].list_requests(call.journal_id):
+    if not agent.home[TurnStore].list_inputs(call.journal_id):
         return "its request was cancelled"
     return "" if is_connection_unchanged(agent, call) else "its connection has changed"
 

@@ -100,6 +100,6 @@ def _describe_work(agent: LocalPeer, turn: TurnRecord, requests: Sequence[Cause]
         text += f" (for {subject})"
     calls = agent.home[CallStore].list_open()
     count = sum(call.state == "held" and call.journal_id == turn.journal_id for call in calls)
-    if count and not agent.home[TurnStore].list_requests(turn.journal_id):
+    if count and not agent.home[TurnStore].list_inputs(turn.journal_id):
         text += f" and {format_count(count, 'call')} that awaited approval"
     return text

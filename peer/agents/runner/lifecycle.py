@@ -425,6 +425,6 @@ def drop_latest_turn(
 
 def _drop_outcomes(peer: LocalPeer, journal_id: int) -> None:
     """Stop waiting for a journal's outcomes, unless it has another request."""
-    if not peer.home[TurnStore].list_requests(journal_id):
+    if not peer.home[TurnStore].list_inputs(journal_id):
         for outcome in outcomes.list_outcomes(peer, journal_id):
             apply_event(peer, outcome, "drop")

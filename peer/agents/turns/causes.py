@@ -124,7 +124,7 @@ def deliver_findings(peer: LocalPeer, question_id: str, label: str, text: str) -
     if asked.state == "awaited":
         apply_event(peer, asked, "settle")
     # A late result counts from the latest turn, or results could prolong a chain without end.
-    requests = peer.home[TurnStore].list_requests(asked.journal_id or 0)
+    requests = peer.home[TurnStore].list_inputs(asked.journal_id or 0)
     depth = max(cause.depth for cause in (asked, *requests))
     outcome = Cause(
         outcomes.SEARCH, f"{question_id}/{label}", "arrived", peer.clock.wall_ms(), text

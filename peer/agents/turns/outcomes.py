@@ -45,7 +45,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
     # The agent's own home offers a new insight as an answer, for which the wait does not end.
     if not (is_from_audience or (reply.is_internal and asked.state == "awaited")):
         return False
-    if asked.state == "dropped" or not store.list_requests(asked.journal_id or 0):
+    if asked.state == "dropped" or not store.list_inputs(asked.journal_id or 0):
         return True  # No turn may carry on with a request that was cancelled or replaced.
     now_ms = peer.clock.wall_ms()
     if reply.kind != Completion.kind:
@@ -148,7 +148,7 @@ def continue_requests(peer: LocalPeer) -> None:
         outcomes = list_outcomes(peer, journal_id)
         if any(outcome.state == "awaited" for outcome in outcomes):
             continue
-        requests = store.list_requests(journal_id)
+        requests = store.list_inputs(journal_id)
         if not requests:
             for outcome in outcomes:
                 apply_event(peer, outcome, "drop")

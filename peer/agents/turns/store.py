@@ -167,8 +167,8 @@ class TurnStore(Store):
         rows = self._db.read_cached(f"{_SELECT_CAUSE} WHERE {_UNFINISHED} ORDER BY row_id")
         return [Cause(*row) for row in rows if not states or row[2] in states]
 
-    def list_requests(self, journal_id: int) -> list[Cause]:
-        """Return the requests that share a journal, except dropped ones, oldest first."""
+    def list_inputs(self, journal_id: int) -> list[Cause]:
+        """Return the inputs that share a journal, except dropped ones, oldest first."""
         rows = self._db.read(
             f"{_SELECT_CAUSE} WHERE journal_id = ? AND parent_turn IS NULL AND state <> 'dropped'"
             " ORDER BY row_id",

@@ -39,7 +39,7 @@ def extend_doubt(agent: LocalPeer) -> None:
 def is_in_doubt(agent: LocalPeer, journal_id: int) -> bool:
     """Return whether another machine may have begun one of a journal's requests."""
     until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
-    requests = agent.home[TurnStore].list_requests(journal_id) if until_ms else []
+    requests = agent.home[TurnStore].list_inputs(journal_id) if until_ms else []
     return any(find_origin_ms(agent, cause) <= until_ms for cause in requests)
 
 

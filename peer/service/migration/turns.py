@@ -40,7 +40,7 @@ def convert_turns(agent: LocalPeer) -> None:
     for cause in causes:
         store.save_cause(_convert_cause(agent, cause, turns))
     for outcome in store.list_causes("arrived"):
-        if not store.list_requests(outcome.journal_id or 0):  # The request has been pruned.
+        if not store.list_inputs(outcome.journal_id or 0):  # The request has been pruned.
             store.save_cause(outcome._replace(state="pending", parent_turn=None, journal_id=None))
     for cause in causes:
         if cause.kind in _TIMED_KINDS:
@@ -151,7 +151,7 @@ def _delay_questions(agent: LocalPeer, turn: TurnRecord | None, due_at: int) -> 
     store = agent.home[TurnStore]
     if turn is None or list_outcomes(agent, turn.journal_id):
         return False
-    waiting = [cause for cause in store.list_requests(turn.journal_id) if cause.state == "waiting"]
+    waiting = [cause for cause in store.list_inputs(turn.journal_id) if cause.state == "waiting"]
     for cause in waiting:
         store.save_cause(cause._replace(due_at=due_at))
     return bool(waiting)

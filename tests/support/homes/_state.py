@@ -213,7 +213,7 @@ def count_own_items(owner: HomeOwner) -> int:
 def list_routine_runs(owner: HomeOwner, turn: TurnRecord) -> list[RoutineRun]:
     """Return the runs of routines that a turn serves."""
     home = _get_home(owner)
-    causes = home[TurnStore].list_requests(turn.journal_id)
+    causes = home[TurnStore].list_inputs(turn.journal_id)
     return [run for cause in causes if (run := home[RoutineStore].find_run(cause.subject))]
 
 

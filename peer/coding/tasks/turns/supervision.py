@@ -103,7 +103,7 @@ def _find_lost_purpose(host: LocalPeer, agent: LocalPeer, task: Task) -> str:
     """Return why an agent no longer wants a task or may not have it, or ""."""
     turns = agent.home[TurnStore]
     cause = turns.find_cause("task", host.home[TaskStore].list_ancestry(task)[-1].id)
-    if cause is None or cause.state == "dropped" or not turns.list_requests(cause.journal_id or 0):
+    if cause is None or cause.state == "dropped" or not turns.list_inputs(cause.journal_id or 0):
         return f"the request for which {agent.name} added it was cancelled"
     config = load_agent_config(agent.home)
     if task.options.repo and task.options.repo not in config.repositories:
