@@ -13,6 +13,7 @@ from functools import partial
 from peer.agents.connections.paths import list_repeated_fields
 from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.connections.states import (
+    describe_content,
     find_withdrawal_reason,
     format_call,
     is_unannounced,
@@ -34,7 +35,6 @@ from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Note
 from soma_protocol.records import replace
 
-MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
 _MAX_NOTICE_CHARS = 500
 
 
@@ -134,19 +134,17 @@ def _describe_scope(call: StoredCall) -> str:
 
 
 def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
-    text = format_call(call.call)
-    if len(text) > MAX_HELD_CHARS:  # Only a call that needed no approval at first can be so long.
-        text = f"{text[:MAX_HELD_CHARS]}\n[{len(text) - MAX_HELD_CHARS} more characters]"
+    subject, text, content = describe_content(agent.name, call)
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
         summary = f"{agent.name} may have sent this to {call.connection}, and asks to send it AGAIN"
     request = build_request(
         host,
         CALL,
-        f"{agent.name}/{call.id}",
+        subject,
         summary,
         text,
-        content=[call.connection_digest, call.send_count, call.reason],
+        content=content,
         details={} if call.reason else {"lasting": _describe_scope(call)},
         agent=agent.name,
     )

@@ -19,7 +19,6 @@ from typing import Any
 
 from peer.agents.connections.absence import read_orders
 from peer.agents.connections.approvals import (
-    MAX_HELD_CHARS,
     announce_calls,
     clear_problem,
     report_problem,
@@ -31,6 +30,7 @@ from peer.agents.connections.results import CallResult
 from peer.agents.connections.secrets import mask_formats, mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
+    MAX_HELD_CHARS,
     MAX_JOURNAL_CHARS,
     await_call,
     describe_outcome,

@@ -18,12 +18,14 @@ from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import truncate
+from peer.trust.approvals.kinds import hash_content
 from peer.trust.governance.authorization import get_authorization
 
 SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
 RESTART_DELAY_MS = 12_000  # The time that such a process has to take its lock.
 INTERRUPTED = "its process ended before the reply came"
 MAX_JOURNAL_CHARS = 2_000
+MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
 _NOT_RESENT = (
     "It was sent and no reply came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
     " sent again, because the owner has decided so or it was withdrawn"
@@ -42,6 +44,19 @@ _DESCRIPTIONS: dict[CallState, str] = {
 def format_call(call: Call) -> str:
     """Return a call as text, with its data on the following lines."""
     return f"{format_target(call)} on {call.connection}\n{call.data}".removesuffix("\n")
+
+
+def describe_content(agent_name: str, call: StoredCall) -> tuple[str, str, object]:
+    """Return the subject, the text and the further content that a call's approval covers."""
+    text = format_call(call.call)
+    if len(text) > MAX_HELD_CHARS:  # Only a call that needed no approval at first can be so long.
+        text = f"{text[:MAX_HELD_CHARS]}\n[{len(text) - MAX_HELD_CHARS} more characters]"
+    return f"{agent_name}/{call.id}", text, [call.connection_digest, call.send_count, call.reason]
+
+
+def compute_approval_id(agent_name: str, call: StoredCall) -> str:
+    """Return the ID under which `peer approve` lists a held or unknown call."""
+    return hash_content(CALL, *describe_content(agent_name, call))[0]
 
 
 def describe_outcome(call: StoredCall) -> str:

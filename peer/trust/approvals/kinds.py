@@ -96,6 +96,12 @@ def load_kind(peer: LocalPeer, name: str) -> ApprovalKind:
     return (kind or ApprovalKind)(peer)
 
 
+def hash_content(kind: str, subject: str, text: str, content: object) -> tuple[str, str]:
+    """Return the ID and the digest of the approval with these arguments of `build_request`."""
+    digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
+    return canonical.encode_base32(digest.digest())[:ID_CHARS], digest.hexdigest()
+
+
 def build_request(
     peer: LocalPeer,
     kind: str,
@@ -120,10 +126,9 @@ def build_request(
             and says what that covers, such as "every POST /refunds to shop".
         agent: The name of the agent that waits, whose chat and page then show the request.
     """
-    digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
-    id = canonical.encode_base32(digest.digest())[:ID_CHARS]
+    id, digest = hash_content(kind, subject, text, content)
     at = format_timestamp(peer.clock.wall_ms())
-    new = Approval(id, kind, subject, digest.hexdigest(), text=text, at=at, details=details or {})
+    new = Approval(id, kind, subject, digest, text=text, at=at, details=details or {})
     request = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind)), new)
     return replace(request, summary=summary, sender=peer.name, agent=agent)
 
