@@ -287,8 +287,8 @@ class Escalation:
 
 
 @record(kw_only=True)
-class Request:
-    """The body of a request for a steward's approval; see `soma_protocol.governance.request`.
+class StewardApproval:
+    """The body of a request for a steward's approval; see `soma_protocol.governance.approval`.
 
     Attributes:
         audience: The intended audience of the item.
@@ -306,7 +306,7 @@ class Request:
 
 @record(kw_only=True)
 class RunRequest:
-    """The base of the bodies with which a `Request` asks for the effect `run`.
+    """The base of the bodies with which a `StewardApproval` asks for the effect `run`.
 
     Attributes:
         method: The way in which the author would run something. Charter rules match on it.
@@ -382,7 +382,7 @@ class Sharing:
 
 
 @record(kw_only=True)
-class OpenRequest:
+class OpenApproval:
     """A request for a user's approval, as the machine that stores it describes it.
 
     Attributes:
@@ -406,16 +406,16 @@ class OpenRequest:
 
 
 @record(kw_only=True)
-class OpenRequests:
+class OpenApprovals:
     """The `ids` of all of a machine's open requests, and one that is `new` to the recipient."""
 
-    ids: Annotated[tuple[ApprovalId, ...], AtMost(limits.open_requests_max)]
-    new: OpenRequest | None = None
+    ids: Annotated[tuple[ApprovalId, ...], AtMost(limits.open_approvals_max)]
+    new: OpenApproval | None = None
 
 
 @record(kw_only=True)
 class PendingApprovals:
-    """The body of a message with its author's `OpenRequests`, encrypted for the recipient."""
+    """The body of a message with its author's `OpenApprovals`, encrypted for the recipient."""
 
     kind: ClassVar[str] = "approvals"
     ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
@@ -423,7 +423,7 @@ class PendingApprovals:
 
 @record(kw_only=True)
 class UserDecision:
-    """The body of a user's decision on the `OpenRequest` with this `id`, `digest` and `asked_at`.
+    """The body of a user's decision on the `OpenApproval` with this `id`, `digest` and `asked_at`.
 
     Attributes:
         is_lasting: Whether the approval is for good.
@@ -503,7 +503,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Retraction,
         Erasure,
         Escalation,
-        Request,
+        StewardApproval,
         Relay,
         Copies,
         Sharing,

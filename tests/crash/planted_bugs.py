@@ -62,14 +62,14 @@ def plant_early_inbox_removal() -> None:
 
 def plant_separate_approval_request() -> None:
     """Store an item and its approval request in separate transactions."""
-    request = vars(signed)["_create_request"]
+    request = vars(signed)["_create_approval"]
 
     def request_separately(peer: Any, *args: Any) -> None:
         peer.home.db._connection.execute("COMMIT")
         peer.home.db._connection.execute("BEGIN IMMEDIATE")
         request(peer, *args)
 
-    vars(signed)["_create_request"] = request_separately
+    vars(signed)["_create_approval"] = request_separately
 
 
 def plant_missing_attachment_check() -> None:

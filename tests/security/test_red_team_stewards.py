@@ -22,14 +22,14 @@ from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.withheld import find_unknown_heads, record_withheld
 from soma_protocol import canonical, wire
+from soma_protocol.governance.approval import parse_approval
 from soma_protocol.governance.documents import (
     DECISION,
     HEAD,
     Decision,
     DocumentHead,
 )
-from soma_protocol.governance.request import parse_request
-from soma_protocol.messages import ItemHead, Note, Request, build_item
+from soma_protocol.messages import ItemHead, Note, StewardApproval, build_item
 from soma_protocol.signing import sign_envelope
 from tests.support import homes
 from tests.support.governance.stewards import Stewards, get_path_and_digest
@@ -302,8 +302,8 @@ def test_request_preview_shows_unknown_fields_of_the_item() -> None:
     item["more"] = "first"
     item["body"] |= {"more": "second", "reason": "fourth", "files": "fifth"}
     item["attachments"] = [{"sha256": REQUEST_HASH, "size": 1, "name": "x", "more": "third"}]
-    body = Request(audience="all", item=item, until=5)
-    request = parse_request(body, "0" * 64, "core@lab.eu")
+    body = StewardApproval(audience="all", item=item, until=5)
+    request = parse_approval(body, "0" * 64, "core@lab.eu")
     quoted = _quote_item(request.item)
     assert all(word in quoted for word in ("hello", "first", "second", "third", "fourth", "fifth"))
 

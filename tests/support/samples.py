@@ -56,10 +56,10 @@ from soma_protocol.messages import (
     PendingApprovals,
     Question,
     Relay,
-    Request,
     Research,
     Retraction,
     Sharing,
+    StewardApproval,
     TaskNotifier,
     UserDecision,
     build_item,
@@ -121,7 +121,7 @@ BODIES: tuple[Body, ...] = (
     Retraction(reason="I was wrong"),
     Erasure(items=("5d" * 32,)),
     Escalation(key="quarantine", text="a fork", remedy="see to it", report_count=2),
-    Request(
+    StewardApproval(
         audience="all",
         item={"author": AUTHOR, "kind": "note", "salt": SALT, "at": AT, "body": {}},
         rule="needs a yes by the charter of the whole network: publish note",

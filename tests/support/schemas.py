@@ -36,7 +36,7 @@ from soma_protocol.governance.pools import LeaseList
 from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.verify import NetworkMarker
 from soma_protocol.live import StepReport, Watch
-from soma_protocol.messages import ItemHead, Request
+from soma_protocol.messages import ItemHead, StewardApproval
 from soma_protocol.peer_documents import Card, Heartbeat, Receipt
 
 Schema = dict[str, Any]
@@ -177,7 +177,7 @@ def _item_schema() -> Schema:
     # The published order has `task` before the inherited fields.
     schema["$defs"]["Task"]["required"].sort(key=lambda field: field != "task")
     schema["$defs"]["Asked"] = requested_item
-    schema["$defs"][Request.__name__]["properties"]["item"] = {"$ref": "#/$defs/Asked"}
+    schema["$defs"][StewardApproval.__name__]["properties"]["item"] = {"$ref": "#/$defs/Asked"}
     return schema
 
 

@@ -20,10 +20,10 @@ class Refunds(kinds.ApprovalKind):
     texts: ClassVar[list[str]] = []
     decisions: ClassVar[list[Approval]] = []
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         for text in self.texts if self.peer.name == "core" else ():
             details = {"lasting": "every refund"}
-            yield kinds.build_request(
+            yield kinds.build_approval(
                 self.peer, "refund", text[:9], "refund", text, details=details, agent="books"
             )
 
@@ -42,7 +42,7 @@ def install_refunds(monkeypatch: pytest.MonkeyPatch) -> None:
 def ask_for_refund(core: LocalPeer, text: str = "order 1042") -> Approval:
     """Open a request on `core`, and return it."""
     Refunds.texts.append(text)
-    *_, request = Refunds(core).list_requests()
+    *_, request = Refunds(core).list_approvals()
     kinds.require_approval(core, request)
     return request
 

@@ -29,7 +29,7 @@ from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import one_line, truncate
-from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval
+from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Note
@@ -44,7 +44,7 @@ def announce_calls(agent: LocalPeer) -> None:
         with suppress(SomaError):
             if find_host_folder(agent.folder):
                 with open_host(agent) as host:
-                    require_approval(host, _build_request(host, agent, call))
+                    require_approval(host, _build_approval(host, agent, call))
             mark = partial(_mark_announced, agent, call)
             if call.state == "unknown":
                 _notify_owner(agent, _format_doubt(agent, call), mark)
@@ -133,12 +133,12 @@ def _describe_scope(call: StoredCall) -> str:
     return f"every {format_target(call.call)} on {call.connection}"
 
 
-def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
+def _build_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
     subject, text, content = describe_content(agent.name, call)
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
         summary = f"{agent.name} may have sent this to {call.connection}, and asks to send it AGAIN"
-    request = build_request(
+    request = build_approval(
         host,
         CALL,
         subject,
@@ -160,7 +160,7 @@ def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appro
 def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
     summary = f"{agent.name} may change something in {call.connection} without asking"
     subject = f"{agent.name}/{call.id}/lasting"
-    request = build_request(host, CALL, subject, summary, _describe_scope(call))
+    request = build_approval(host, CALL, subject, summary, _describe_scope(call))
     note = f"to revoke it: peer approve {request.id} --deny"
     return replace(request, state="approved", notes=(note,))
 
@@ -192,7 +192,7 @@ class CallApprovals(ApprovalKind):
 
     is_shared = True
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield a request for each held or unknown call, and each approval for good."""
         return (request for _, _, request in self._list_subjects())
 
@@ -222,7 +222,7 @@ class CallApprovals(ApprovalKind):
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredCall, Approval]]:
         for agent in iter_hosted_agents(self.peer):
             for call in [] if _is_moving(agent) else _list_undecided_calls(agent):
-                yield agent, call, _build_request(self.peer, agent, call)
+                yield agent, call, _build_approval(self.peer, agent, call)
             for call in {
                 _describe_scope(call): call for call in list_lasting_approvals(agent)
             }.values():

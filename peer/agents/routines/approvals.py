@@ -18,7 +18,12 @@ from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
-from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
+from peer.trust.approvals.kinds import (
+    ApprovalKind,
+    build_approval,
+    require_approval,
+    store_decision,
+)
 from peer.trust.approvals.store import Approval
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Note
@@ -33,7 +38,7 @@ def send_notices(peer: LocalPeer) -> None:
         with suppress(SomaError):  # The next tick tries again.
             if not routine.is_approved and find_host_folder(peer.folder):
                 with open_host(peer) as host:
-                    require_approval(host, _build_request(host, peer, routine))
+                    require_approval(host, _build_approval(host, peer, routine))
             note = Note(text=routine.notice)
             clear = partial(_clear_notice, peer, routine)
             send_items(peer, [find_owner(peer)], [note], depth=1, in_transaction=clear)
@@ -46,8 +51,8 @@ def _clear_notice(peer: LocalPeer, routine: StoredRoutine) -> None:
     peer.home[RoutineStore].update(routine.name, notice="")
 
 
-def _build_request(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) -> Approval:
-    return build_request(
+def _build_approval(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) -> Approval:
+    return build_approval(
         host,
         "routine",
         f"{agent.name}/{routine.name}",
@@ -63,7 +68,7 @@ class RoutineApprovals(ApprovalKind):
 
     is_shared = True
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield a request for each routine that waits for one, or that the user has approved."""
         for _, routine, request in self._list_subjects():
             if not routine.is_approved or request.state != "open":
@@ -79,7 +84,7 @@ class RoutineApprovals(ApprovalKind):
                 continue
             with agent.home.transaction():
                 current = agent.home[RoutineStore].find(routine.name)
-                if current is None or _build_request(self.peer, agent, current).id != approval.id:
+                if current is None or _build_approval(self.peer, agent, current).id != approval.id:
                     raise UsageError("the routine has just changed", "see `peer approve`")
                 if not current.is_approved:
                     approved = current._replace(is_approved=True)
@@ -91,4 +96,4 @@ class RoutineApprovals(ApprovalKind):
         for agent in iter_hosted_agents(self.peer):
             for routine in agent.home[RoutineStore].list_all():
                 if routine.set_by == "agent" and routine.every:
-                    yield agent, routine, _build_request(self.peer, agent, routine)
+                    yield agent, routine, _build_approval(self.peer, agent, routine)

@@ -20,7 +20,12 @@ from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
+from peer.trust.approvals.kinds import (
+    ApprovalKind,
+    build_approval,
+    require_approval,
+    store_decision,
+)
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
@@ -117,7 +122,7 @@ def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]
             continue
         seen.add(sender.name)
         scope = senders.describe_scope(sender)
-        request = build_request(
+        request = build_approval(
             host,
             SENDER_KIND,
             f"{agent.name}/{sender.name}",
@@ -159,7 +164,7 @@ class SenderApprovals(ApprovalKind):
 
     is_shared = True
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield the open requests, and the decisions that are in effect."""
         for agent in iter_hosted_agents(self.peer):
             yield from _list_open_requests(self.peer, agent)

@@ -31,7 +31,12 @@ from peer.home.storage import state_keys
 from peer.home.text import format_timestamp
 from peer.home.validation import check_utf8
 from peer.platform.untrusted_files import replace_untrusted_file
-from peer.trust.approvals.kinds import ApprovalKind, build_request, request_update, require_approval
+from peer.trust.approvals.kinds import (
+    ApprovalKind,
+    build_approval,
+    request_update,
+    require_approval,
+)
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError
@@ -93,7 +98,7 @@ def update_proposals(agent: LocalPeer) -> None:
     if waiting := list_proposals(agent, "waiting"):
         with suppress(SomaError), open_host(agent) as host:  # The next tick tries again.
             for row in waiting:
-                require_approval(host, _build_request(host, agent, row))
+                require_approval(host, _build_approval(host, agent, row))
 
 
 def _apply_approved(agent: LocalPeer) -> None:
@@ -131,7 +136,7 @@ def _save(agent: LocalPeer, row: Approval, state: str, reason: str = "", **detai
     agent.home[ApprovalStore].save(replace(row, state=state, reason=reason, details=details))
 
 
-def _build_request(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval:
+def _build_approval(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval:
     """Return the request for a proposal, with its diff against the present file."""
     diff, versions, obstacle = row.text, [], ""
     try:
@@ -139,7 +144,7 @@ def _build_request(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval
         diff, versions = plan.diff, [hash_content(plan.before), hash_content(plan.after)]
     except UsageError:
         obstacle = "the file has changed, and this no longer fits; dismiss it with --deny"
-    request = build_request(
+    approval = build_approval(
         host,
         PROPOSAL,
         f"{agent.name}/{row.id}",
@@ -150,7 +155,7 @@ def _build_request(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval
         agent=agent.name,
     )
     origin = f"proposed in turn {row.details['turn']}; see `peer agent log {agent.name}`"
-    return replace(request, notes=tuple(filter(None, [origin, row.reason])), obstacle=obstacle)
+    return replace(approval, notes=tuple(filter(None, [origin, row.reason])), obstacle=obstacle)
 
 
 class ProposalApprovals(ApprovalKind):
@@ -158,9 +163,9 @@ class ProposalApprovals(ApprovalKind):
 
     is_shared = True
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield a request for each waiting proposal."""
-        return (request for _, _, request in self._list_subjects())
+        return (approval for _, _, approval in self._list_subjects())
 
     def decide(self, approval: Approval) -> None:
         """Record the decision, and write an approved change unless a turn is running.
@@ -188,4 +193,4 @@ class ProposalApprovals(ApprovalKind):
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, Approval, Approval]]:
         for agent in iter_hosted_agents(self.peer):
             for row in list_proposals(agent, "waiting"):
-                yield agent, row, _build_request(self.peer, agent, row)
+                yield agent, row, _build_approval(self.peer, agent, row)

@@ -37,14 +37,14 @@ from soma_protocol.file_encryption import (
 from soma_protocol.messages import (
     Item,
     Note,
-    OpenRequest,
-    OpenRequests,
+    OpenApproval,
+    OpenApprovals,
     PendingApprovals,
     UserDecision,
 )
 from soma_protocol.records import replace
 
-MAX_REQUEST_BYTES = 36_000  # In base64 and with the IDs of all others, it fits into one item.
+MAX_APPROVAL_BYTES = 36_000  # In base64 and with the IDs of all others, it fits into one item.
 RESEND_DAYS = 7  # A message can expire while its recipient is off.
 _PREVIEW_CHARS = 2_000
 _ALREADY_CLOSED = (
@@ -57,7 +57,7 @@ _SENT = "sent"  # The state of a copy whose decision is on its way.
 class RemoteApprovals(ApprovalKind):
     """The copies of the requests that are open on the user's other machines."""
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield the copies whose host is still one of the user's machines."""
         for copy in self.peer.home[ApprovalStore].select(kind=REMOTE_KIND):
             host = copy.details["host"]
@@ -97,7 +97,7 @@ class RemoteApprovals(ApprovalKind):
         send_items(self.peer, [approval.sender], [body], priority=1, in_transaction=mark_sent)
 
 
-def decide_shown_request(
+def decide_shown_approval(
     peer: LocalPeer, host: str, decision: UserDecision, in_transaction: Callable[[], None]
 ) -> Approval | None:
     """Decide a shared request that the user has read elsewhere, even if no copy has arrived here.
@@ -134,10 +134,10 @@ def decide_shown_request(
         if host != peer.name:
             send_items(peer, [host], [decision], priority=1, in_transaction=mark_sent)
             return None
-        request = _find_open_request(peer, decision)
-        if request is None:
+        approval = _find_open_approval(peer, decision)
+        if approval is None:
             raise NotFoundError(closed)
-        return apply_decision(peer, request, approve=decision.is_approved, reason="", always=False)
+        return apply_decision(peer, approval, approve=decision.is_approved, reason="", always=False)
 
 
 def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
@@ -149,77 +149,82 @@ def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
     )
 
 
-def _list_shared_requests(peer: LocalPeer) -> list[Approval]:
+def _list_shared_approvals(peer: LocalPeer) -> list[Approval]:
     """Return the oldest of the local requests that are open and shared."""
     asked = peer.home[ApprovalStore].list_open("user")
     kinds = [load_kind(peer, name) for name in sorted({row.kind for row in asked})]
     current = {
-        request.id: request for kind in kinds if kind.is_shared for request in kind.list_requests()
+        approval.id: approval
+        for kind in kinds
+        if kind.is_shared
+        for approval in kind.list_approvals()
     }
-    requests = [current[row.id] for row in asked if row.id in current]
-    return [request for request in requests if request.state == "open"][: limits.open_requests_max]
+    approvals = [current[row.id] for row in asked if row.id in current]
+    return [approval for approval in approvals if approval.state == "open"][
+        : limits.open_approvals_max
+    ]
 
 
-def share_requests(peer: LocalPeer) -> None:
+def share_approvals(peer: LocalPeer) -> None:
     """Queue for each of the user's other machines the changes since its last message."""
     state = peer.home.state
     names = [
         name for name in list_own_machines(peer) if not has_left(peer, peer.full_address(name))
     ]
-    requests = _list_shared_requests(peer) if names else []
-    for name in sorted({*names, *state.list_suffixes(state_keys.SHARED_REQUESTS)}):
-        stamp_key = state_keys.SHARED_REQUESTS[name]
+    approvals = _list_shared_approvals(peer) if names else []
+    for name in sorted({*names, *state.list_suffixes(state_keys.SHARED_APPROVALS)}):
+        stamp_key = state_keys.SHARED_APPROVALS[name]
         key = find_encryption_key(peer, peer.full_address(name)) if name in names else None
         previous = state.get(stamp_key)
         epoch = find_epoch(peer, peer.full_address(name))
         context = (key, peer.signer.key, epoch, state.age_days // RESEND_DAYS)
-        stamps = [_make_stamp(context, request) for request in requests] if key else []
+        stamps = [_make_stamp(context, approval) for approval in approvals] if key else []
         current = " ".join(stamps) or None
         if current == previous:
             continue
         with peer.home.transaction():
             if key is not None:
-                pairs = zip(requests, stamps, strict=True)
-                new = [request for request, stamp in pairs if stamp not in (previous or "")]
-                _send_requests(peer, name, key, new, [request.id for request in requests])
+                pairs = zip(approvals, stamps, strict=True)
+                new = [approval for approval, stamp in pairs if stamp not in (previous or "")]
+                _send_approvals(peer, name, key, new, [approval.id for approval in approvals])
             state.put_all({stamp_key: current})
 
 
-def _make_stamp(context: object, request: Approval) -> str:
-    return hashlib.sha256(ascii((context, request.id, request.at)).encode()).hexdigest()[:16]
+def _make_stamp(context: object, approval: Approval) -> str:
+    return hashlib.sha256(ascii((context, approval.id, approval.at)).encode()).hexdigest()[:16]
 
 
-def _send_requests(
+def _send_approvals(
     peer: LocalPeer, name: str, key: str, new: Sequence[Approval], open_ids: Sequence[str]
 ) -> None:
     """Queue one message for each new request, or else one with only the IDs."""
     address = peer.full_address(name)
     pairwise_key = derive_pairwise_key(derive_decryption_key(peer.signer), key)
-    described: list[OpenRequest | None] = [*map(_describe_request, new)]
-    for request in described or [None]:
-        plaintext = canonical.encode(wire.dump(OpenRequests(ids=tuple(open_ids), new=request)))
+    described: list[OpenApproval | None] = [*map(_describe_approval, new)]
+    for approval in described or [None]:
+        plaintext = canonical.encode(wire.dump(OpenApprovals(ids=tuple(open_ids), new=approval)))
         data = encrypt_file(pairwise_key, _build_context(peer, peer.address, address), plaintext)
         send_update(peer, address, PendingApprovals(ciphertext=canonical.encode_base64(data)))
 
 
-def _describe_request(request: Approval) -> OpenRequest:
+def _describe_approval(approval: Approval) -> OpenApproval:
     def fit(text: str) -> str:
         return one_line(text, limits.line_chars_max)
 
-    lasting = request.details.get("lasting") or ""
-    text = request.text.encode(errors="backslashreplace").decode()
-    described = OpenRequest(
-        id=request.id,
-        kind=request.kind,
-        digest=request.digest,
-        asked_at=request.at,
-        summary=fit(request.summary),
+    lasting = approval.details.get("lasting") or ""
+    text = approval.text.encode(errors="backslashreplace").decode()
+    described = OpenApproval(
+        id=approval.id,
+        kind=approval.kind,
+        digest=approval.digest,
+        asked_at=approval.at,
+        summary=fit(approval.summary),
         text=text,
-        agent=request.agent,
+        agent=approval.agent,
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
-        notes=tuple(map(fit, request.notes[: limits.evidence_max])),
+        notes=tuple(map(fit, approval.notes[: limits.evidence_max])),
     )
-    if len(canonical.encode(wire.dump(described))) <= MAX_REQUEST_BYTES:
+    if len(canonical.encode(wire.dump(described))) <= MAX_APPROVAL_BYTES:
         return described
     return replace(described, text=text[:_PREVIEW_CHARS], notes=(), lasting="", is_cut=True)
 
@@ -246,13 +251,13 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
         context = _build_context(peer, item.head.author, peer.address)
         plaintext = decrypt_pairwise_field(peer, context, item.body.ciphertext)
         if plaintext is not None:  # Otherwise the host sends it again for the new key.
-            _store_copies(peer, name, key, wire.validate(OpenRequests, plaintext, "ASK-21"))
+            _store_copies(peer, name, key, wire.validate(OpenApprovals, plaintext, "ASK-21"))
     except (RuleError, ValueError):
         return refusal + "it is damaged"
     return None
 
 
-def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenRequests) -> None:
+def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenApprovals) -> None:
     store = peer.home[ApprovalStore]
     new = message.new
     for copy in store.select(kind=REMOTE_KIND):
@@ -302,10 +307,10 @@ def apply_received_decisions(peer: LocalPeer) -> None:
     for index, entry in enumerate(entries):
         decision = wire.trusted(UserDecision, entry["body"])
         with lock_decisions(peer):
-            if request := _find_open_request(peer, decision):
+            if approval := _find_open_approval(peer, decision):
                 with peer.home.transaction():  # After a kill, it is not reported as too late.
                     _save_decisions(peer, [entry | {"is_begun": True}, *entries[index + 1 :]])
-                failure = _try_decision(peer, request, decision)
+                failure = _try_decision(peer, approval, decision)
             else:
                 failure = "" if entry.get("is_begun") else _ALREADY_CLOSED
         with peer.home.transaction():
@@ -315,21 +320,21 @@ def apply_received_decisions(peer: LocalPeer) -> None:
                 text = f"Your {noun} of the request {decision.id} had no effect: {failure}."
                 send_update(peer, peer.full_address(entry["from"]), Note(text=text))
                 # That machine gets all open requests again, which corrects its copies.
-                peer.home.state.put(state_keys.SHARED_REQUESTS[entry["from"]], "outdated")
+                peer.home.state.put(state_keys.SHARED_APPROVALS[entry["from"]], "outdated")
 
 
-def _find_open_request(peer: LocalPeer, decision: UserDecision) -> Approval | None:
+def _find_open_approval(peer: LocalPeer, decision: UserDecision) -> Approval | None:
     decided = (decision.id, decision.digest, decision.asked_at)
-    requests = _list_shared_requests(peer)
-    return next((each for each in requests if (each.id, each.digest, each.at) == decided), None)
+    approvals = _list_shared_approvals(peer)
+    return next((each for each in approvals if (each.id, each.digest, each.at) == decided), None)
 
 
-def _try_decision(peer: LocalPeer, request: Approval, decision: UserDecision) -> str:
+def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> str:
     """Apply a decision, and return the reason if it is refused."""
     try:
         apply_decision(
             peer,
-            request,
+            approval,
             approve=decision.is_approved,
             reason=decision.reason,
             always=decision.is_lasting,

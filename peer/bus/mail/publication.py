@@ -63,7 +63,7 @@ def queue_publication(
         if reason := signed.find_refusal_reason(peer, item):
             raise SomaError(reason)
         signed.hold_for_approval(peer, item, ALL, decision)
-        signed.send_requests(peer)
+        signed.send_to_stewards(peer)
         return item.id
     peer.home.sent.add([item], ALL, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, ALL)

@@ -500,7 +500,7 @@ def _store_files(
     return store_attachments(peer, files)
 
 
-def _flush_approval_requests(peer: LocalPeer) -> None:
+def _flush_approvals(peer: LocalPeer) -> None:
     """Deliver approval requests to the stewards now; on failure the next tick retries."""
     for mailbox in get_authorization(peer).mailboxes:
         with suppress(ShareError):
@@ -617,7 +617,7 @@ def _send_composed(
     peer.set_stall_hint("the message is stored, and the next tick will send it")
     is_written = _write_batch(peer, scans, pages, errors)
     if held_ids and reachable:
-        _flush_approval_requests(peer)
+        _flush_approvals(peer)
     state: Literal["queued", "delivered", "held"] = "held" if held_ids else "queued"
     if not held_ids and complete and len(pages) == len(audiences) and is_written:
         state = "delivered"
@@ -730,7 +730,7 @@ def _store_items(
     if held_ids:
         from peer.trust.approvals import signed
 
-        signed.send_requests(peer)
+        signed.send_to_stewards(peer)
     return pages, complete, tuple(held_ids)
 
 
@@ -770,7 +770,7 @@ def _hold_for_approval(
         if reason := signed.find_refusal_reason(peer, item):
             raise (
                 HumanNeededError(reason)
-                if signed.is_request_queue_full(peer)
+                if signed.is_approval_queue_full(peer)
                 else SomaError(reason)
             )
         signed.hold_for_approval(peer, item, audience, decision)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.bus.mail.approvals import decide_shown_request
+from peer.bus.mail.approvals import decide_shown_approval
 from peer.channels.formatting import format_reply, hash_name, parse_decision
 from peer.channels.progress import Chat, Outcome
 from peer.interfaces.chat.drafts import choose_agent, list_unaddressed
@@ -44,5 +44,5 @@ def _decide(chat: Chat, host: str, decision: UserDecision, outcome: Outcome) -> 
         f"Your {noun} of {decision.id} is on its way to {host}. It takes effect when it arrives, "
         "if the request still waits unchanged. Otherwise you are told."
     )
-    if request := decide_shown_request(chat.peer, host, decision, lambda: commit(on_its_way)):
+    if request := decide_shown_approval(chat.peer, host, decision, lambda: commit(on_its_way)):
         commit("\n".join([f"{verb} {request.id}: {request.summary}", *request.notes]))

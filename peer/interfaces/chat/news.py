@@ -75,7 +75,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
     ]
     for agent in filter(is_active_agent, agents.values()):
         items += _list_escalations(peer, agent)
-    requests = {request.id: request for request in _list_shared_requests(peer)}
+    requests = {request.id: request for request in _list_shared_approvals(peer)}
     entries, open_mail = [], {}
     for item in items:
         if (item.kind, item.severity) == ("upgraded", "warn"):
@@ -149,11 +149,11 @@ def _describe_new_agent(peer: LocalPeer, item: ActionItem) -> Notification:
     return entry._replace(held_until_ms=added_ms + _ADMISSION_MS) if is_new else entry
 
 
-def _list_shared_requests(peer: LocalPeer) -> Iterator[Approval]:
+def _list_shared_approvals(peer: LocalPeer) -> Iterator[Approval]:
     for name in {row.kind for row in peer.home[ApprovalStore].list_open("user")}:
         kind = load_kind(peer, name)
         if kind.is_shared or name == REMOTE_KIND:
-            yield from kind.list_requests()
+            yield from kind.list_approvals()
 
 
 def _describe_approval(peer: LocalPeer, item: ActionItem, request: Approval | None) -> Notification:

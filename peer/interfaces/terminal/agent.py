@@ -115,7 +115,7 @@ class AgentConversation(Conversation):
         entries, self._entries = self._entries, []
         output = [text for turn, text in self._output if turn == live.turn]
         output += textwrap.wrap(live.draft, _DRAFT_COLUMNS)[-_OUTPUT_LINES:]
-        return Update(entries, self._status._replace(output=output), self._list_requests())
+        return Update(entries, self._status._replace(output=output), self._list_approvals())
 
     def _notify(self, text: str) -> None:
         self._entries.append(Entry("notice", text))
@@ -153,7 +153,7 @@ class AgentConversation(Conversation):
         interval_ms = max(_FETCH_INTERVAL_MS, get_pace(host).poll_ms)
         self._next_fetch_ms = host.clock.monotonic_ms() + interval_ms
 
-    def _list_requests(self) -> list[Approval]:
+    def _list_approvals(self) -> list[Approval]:
         self._requests = [
             request for request in list_pending(self.host) if request.agent == self._name
         ]
@@ -237,7 +237,7 @@ class AgentConversation(Conversation):
         waiting = f"{format_count(agent.waiting_messages, 'message')} not taken up yet"
         if turn is not None:
             return f"{agent.name} is working" + (f"; {waiting}" if agent.waiting_messages else "")
-        if question or self._list_requests():
+        if question or self._list_approvals():
             return f"{agent.name} waits for you"
         if unfinished and unfinished.outcome != "running":
             is_failed = unfinished.outcome == "failed"

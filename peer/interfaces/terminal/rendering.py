@@ -88,7 +88,7 @@ def render_notice(text: str, columns: int | None) -> list[str]:
     return wrap_advice(complete_hints(f"- {sanitize_line(text)}"), columns)
 
 
-def render_request(request: Approval, code: str, columns: int | None) -> list[str]:
+def render_approval(request: Approval, code: str, columns: int | None) -> list[str]:
     """Return all of a request in a frame, with the commands that decide it.
 
     Args:

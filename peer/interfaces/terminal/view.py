@@ -241,7 +241,7 @@ class _PipeView:
         for request in update.requests:
             if request.id not in self._request_ids:
                 self._request_ids.add(request.id)
-                lines = rendering.render_request(request, "", output.get_terminal_width(err=True))
+                lines = rendering.render_approval(request, "", output.get_terminal_width(err=True))
                 click.echo("\n".join(lines), err=True)
         earlier_output, self._output = self._output, [*update.status.output]
         return bool(update.entries) or self._output != earlier_output
@@ -336,7 +336,7 @@ class _TerminalView:
                 lines += rendering.render_notice(text, columns)
         for request in current.values():
             self._requests[code := self._draw_code()] = request
-            lines += rendering.render_request(request, code, columns)
+            lines += rendering.render_approval(request, code, columns)
             ids.append(request.id)
         if lines:
             self._editor.print_lines(lines)
@@ -421,7 +421,7 @@ class _TerminalView:
         code, _, reason = argument.partition(" ")
         if (shown := self._requests.get(code)) is None:
             for each, request in self._requests.items():
-                lines = rendering.render_request(request, each, self._editor.columns)
+                lines = rendering.render_approval(request, each, self._editor.columns)
                 self._editor.print_lines(lines)
             remedy = "use a command from the frame" if self._requests else "no request is open"
             raise UsageError("nothing was decided", remedy)

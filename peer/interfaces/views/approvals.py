@@ -29,20 +29,20 @@ def describe_approvals(peer: LocalPeer) -> list[Approval]:
 
 def list_approval_items(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield an item for each open request. An outgoing item's text stays out of notifications."""
-    for request in list_pending(peer):
-        text = request.summary
-        if request.kind != "item" and not peer.caller.is_agent:
-            text += ": " + one_line(request.text.partition("\n")[0], _MAX_QUOTE_CHARS)
-        remedy = suggest_decision(request)
-        if not request.obstacle and (request.request or request.decider == "user"):
+    for approval in list_pending(peer):
+        text = approval.summary
+        if approval.kind != "item" and not peer.caller.is_agent:
+            text += ": " + one_line(approval.text.partition("\n")[0], _MAX_QUOTE_CHARS)
+        remedy = suggest_decision(approval)
+        if not approval.obstacle and (approval.message_id or approval.decider == "user"):
             remedy = f"read it with `peer approve`; {remedy}"
         yield ActionItem(
             "approval",
-            request.id,
+            approval.id,
             "critical",
             text,
             remedy,
-            request.at,
-            request.sender,
-            request.request,
+            approval.at,
+            approval.sender,
+            approval.message_id,
         )

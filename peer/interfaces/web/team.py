@@ -90,7 +90,7 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "warnings": [item for item in items if not item.needs_user],
         "max_warnings": MAX_WARNINGS,
         "records": {
-            "approval": {each.request or each.id: each for each in list_pending(peer.local)},
+            "approval": {each.message_id or each.id: each for each in list_pending(peer.local)},
             "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
         },
         "steward": stewards.find_local_steward(peer),

@@ -67,8 +67,8 @@ def sign_decision(
     )
     with peer.home.transaction():
         peer.home.documents.save(document, now)
-        if request.request:
-            peer.home.messages.mark_read([peer.home.messages.get(request.request).row_id], now)
+        if request.message_id:
+            peer.home.messages.mark_read([peer.home.messages.get(request.message_id).row_id], now)
     decrypt_with_own_keys(peer)
     return True
 

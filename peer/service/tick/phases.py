@@ -35,8 +35,8 @@ from peer.service.tick.jobs import Job, Tick
 from peer.service.tick.question_schedule import is_follow_up_due
 from peer.service.tick.receiving import receive_items
 from peer.service.tick.retention import apply_retention, withdraw_compromised_pages
-from peer.trust.approvals.kinds import withdraw_obsolete_requests
-from peer.trust.approvals.signed import advance_requests
+from peer.trust.approvals.kinds import withdraw_obsolete_approvals
+from peer.trust.approvals.signed import advance_approvals
 from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance import refresh
 from peer.trust.governance.admissions import has_open_tickets
@@ -273,12 +273,12 @@ def _apply_decisions(tick: Tick) -> None:
     apply_received_decisions(tick.peer)
 
 
-def _share_requests(peer: LocalPeer) -> None:
-    has_shared = peer.home.state.list_suffixes(state_keys.SHARED_REQUESTS)
+def _share_approvals(peer: LocalPeer) -> None:
+    has_shared = peer.home.state.list_suffixes(state_keys.SHARED_APPROVALS)
     if has_shared or peer.home[ApprovalStore].list_open("user"):
-        from peer.bus.mail.approvals import share_requests
+        from peer.bus.mail.approvals import share_approvals
 
-        share_requests(peer)
+        share_approvals(peer)
 
 
 def _stop_early(tick: Tick) -> None:
@@ -332,9 +332,9 @@ def _write_results(tick: Tick) -> None:
         return
     if authorization.may_act:
         if not get_worker_pool(peer.name):
-            withdraw_obsolete_requests(peer)
-            _share_requests(peer)
-            advance_requests(peer)
+            withdraw_obsolete_approvals(peer)
+            _share_approvals(peer)
+            advance_approvals(peer)
             send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
             from peer.trust.governance.remote_members import refresh_remote_rosters

@@ -16,7 +16,7 @@ from peer.trust.approvals.kinds import (
     load_kind,
     request_update,
 )
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.errors import NotFoundError, UsageError
@@ -29,9 +29,9 @@ _OUTDATED = "this content is no longer requested; list the current requests with
 
 def list_approvals(peer: LocalPeer) -> list[Approval]:
     """Return the open and the decided approvals of all kinds that the caller may see."""
-    approvals = list_signed_requests(peer)
+    approvals = list_signed_approvals(peer)
     for name in list_kind_names():
-        current = {request.id: request for request in load_kind(peer, name).list_requests()}
+        current = {approval.id: approval for approval in load_kind(peer, name).list_approvals()}
         approvals += current.values()
         approvals += [
             replace(earlier, sender=peer.name, obstacle=_OUTDATED)
@@ -44,13 +44,13 @@ def list_approvals(peer: LocalPeer) -> list[Approval]:
 def list_pending(peer: LocalPeer) -> list[Approval]:
     """Return the open requests for which a person was asked. This loads only their kinds."""
     asked = {(row.kind, row.subject) for row in peer.home[ApprovalStore].list_open("user")}
-    requests = list_signed_requests(peer, only_open=True) + [
-        request
+    approvals = list_signed_approvals(peer, only_open=True) + [
+        approval
         for name in sorted(dict(asked))
-        for request in load_kind(peer, name).list_requests()
-        if (name, request.subject) in asked
+        for approval in load_kind(peer, name).list_approvals()
+        if (name, approval.subject) in asked
     ]
-    pending = {request.request or request.id: request for request in requests}
+    pending = {approval.message_id or approval.id: approval for approval in approvals}
     return [each for each in _restrict_to_caller(peer, [*pending.values()]) if each.state == "open"]
 
 
@@ -80,13 +80,13 @@ def find_approval(peer: LocalPeer, id: str) -> Approval:
     matches = [
         each
         for each in (*list_approvals(peer), *vetoable)
-        if each.id.startswith(id) or (each.request or "").startswith(id)
+        if each.id.startswith(id) or (each.message_id or "").startswith(id)
     ]
     if any(each.decider == "user" and each.id != id for each in matches):
         raise UsageError(f"{id} is only the start of an ID; copy all of it from `peer approve`")
     if len(matches) > 1:
         choices = ", ".join(
-            f"{(each.request or each.id)[:8]} from {each.sender}" for each in matches
+            f"{(each.message_id or each.id)[:8]} from {each.sender}" for each in matches
         )
         raise UsageError(f"{id} matches several requests; use one of these ids: {choices}")
     if not matches:
@@ -156,6 +156,6 @@ def apply_decision(
     if kind.is_shared:
         request_update(peer)
     if approval.kind == REMOTE_KIND:  # Only its host can say that it is approved or denied.
-        return next((each for each in kind.list_requests() if each.id == approval.id), approval)
-    current = {(each.id, each.state): each for each in kind.list_requests()}
+        return next((each for each in kind.list_approvals() if each.id == approval.id), approval)
+    current = {(each.id, each.state): each for each in kind.list_approvals()}
     return current.get((decided.id, decided.state), replace(decided, notes=tuple(kind.warnings)))

@@ -1,6 +1,6 @@
 """Define a kind of approval, ask the user for one, and remember the user's decisions.
 
-    request = build_request(peer, "deploy", subject=site, summary="a site waits", text=command)
+    request = build_approval(peer, "deploy", subject=site, summary="a site waits", text=command)
     if require_approval(peer, request):
         run(command)
 
@@ -43,8 +43,8 @@ class ApprovalKind:
         self.peer = peer
         self.warnings: list[str] = []
 
-    def list_requests(self) -> Iterable[Approval]:
-        """Return the result of `build_request` for the present content of each subject."""
+    def list_approvals(self) -> Iterable[Approval]:
+        """Return the result of `build_approval` for the present content of each subject."""
         return ()
 
     def decide(self, approval: Approval) -> None:
@@ -59,13 +59,13 @@ class ApprovalKind:
     def start_work(self) -> None:
         """Start the processes that the user's decision has made useful."""
 
-    def release(self, request: Approval) -> None:
+    def release(self, approval: Approval) -> None:
         """Continue a subject whose request was withdrawn or signed. Called inside a transaction."""
 
-    def reject(self, request: Approval, reason: str) -> None:
+    def reject(self, approval: Approval, reason: str) -> None:
         """Fail a subject that no steward will approve. Called inside a transaction."""
 
-    def is_waiting(self, request: Approval) -> bool:
+    def is_waiting(self, approval: Approval) -> bool:
         """Return whether the subject of a request to a steward still exists on this peer."""
         return False
 
@@ -97,12 +97,12 @@ def load_kind(peer: LocalPeer, name: str) -> ApprovalKind:
 
 
 def hash_content(kind: str, subject: str, text: str, content: object) -> tuple[str, str]:
-    """Return the ID and the digest of the approval with these arguments of `build_request`."""
+    """Return the ID and the digest of the approval with these arguments of `build_approval`."""
     digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
     return canonical.encode_base32(digest.digest())[:ID_CHARS], digest.hexdigest()
 
 
-def build_request(
+def build_approval(
     peer: LocalPeer,
     kind: str,
     subject: str,
@@ -129,21 +129,21 @@ def build_request(
     id, digest = hash_content(kind, subject, text, content)
     at = format_timestamp(peer.clock.wall_ms())
     new = Approval(id, kind, subject, digest, text=text, at=at, details=details or {})
-    request = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind)), new)
-    return replace(request, summary=summary, sender=peer.name, agent=agent)
+    approval = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind)), new)
+    return replace(approval, summary=summary, sender=peer.name, agent=agent)
 
 
-def require_approval(peer: LocalPeer, request: Approval) -> bool:
+def require_approval(peer: LocalPeer, approval: Approval) -> bool:
     """Return whether the user has approved a request. If it is undecided, ask the user."""
     store = peer.home[ApprovalStore]
-    if request.state == "open" and not store.select(id=request.id, kind=request.kind):
+    if approval.state == "open" and not store.select(id=approval.id, kind=approval.kind):
         with peer.home.db.atomic():
             # The agent that asks may have moved here from a machine that cannot withdraw its copy.
-            store.delete(id=request.id, kind=REMOTE_KIND)
-            if not store.select(id=request.id):  # The user may just have decided.
-                store.save(request)
+            store.delete(id=approval.id, kind=REMOTE_KIND)
+            if not store.select(id=approval.id):  # The user may just have decided.
+                store.save(approval)
                 request_update(peer)
-    return request.state == "approved"
+    return approval.state == "approved"
 
 
 def store_decision(peer: LocalPeer, approval: Approval) -> None:
@@ -168,24 +168,24 @@ def request_update(peer: LocalPeer) -> None:
             peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
 
 
-def withdraw_obsolete_requests(peer: LocalPeer) -> None:
+def withdraw_obsolete_approvals(peer: LocalPeer) -> None:
     """Stop asking the user about content that no longer waits, and ask about its replacement."""
     store = peer.home[ApprovalStore]
-    for request in store.list_open("user"):
-        if request.kind not in list_kind_names():
+    for approval in store.list_open("user"):
+        if approval.kind not in list_kind_names():
             continue  # It waits for the return of its extension (FORMAT-190).
-        kind = load_kind(peer, request.kind)
+        kind = load_kind(peer, approval.kind)
         current = {
             other.id: other
-            for other in kind.list_requests()
-            if (other.subject, other.state) == (request.subject, "open")
+            for other in kind.list_approvals()
+            if (other.subject, other.state) == (approval.subject, "open")
         }
-        if request.id not in current:
+        if approval.id not in current:
             with peer.home.transaction():
-                store.delete(id=request.id, state="open")
+                store.delete(id=approval.id, state="open")
                 for other in current.values():
                     require_approval(peer, other)
-                kind.release(request)
+                kind.release(approval)
 
 
 def load_digests(peer: LocalPeer, kind: str, subject: str) -> dict[str, str]:
@@ -210,11 +210,11 @@ def format_id(approval: Approval) -> str:
     return approval.id[:8] if approval.decider == "steward" else approval.id
 
 
-def suggest_decision(request: Approval) -> str:
+def suggest_decision(approval: Approval) -> str:
     """Return the next step for an open request."""
-    id = format_id(request)
-    if request.decider == "user":
-        return request.obstacle or f"to approve it, run `peer approve {id}`"
-    if request.request:
+    id = format_id(approval)
+    if approval.decider == "user":
+        return approval.obstacle or f"to approve it, run `peer approve {id}`"
+    if approval.message_id:
         return f"run `peer steward approve {id}` or `peer steward deny {id}`"
     return f"a steward must run `peer steward approve {id}` on the machine that has their key"

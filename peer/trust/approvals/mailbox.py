@@ -15,9 +15,9 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.file_encryption import decrypted_parts_size
+from soma_protocol.governance.approval import get_policy_kind, parse_approval
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.governance.request import get_policy_kind, parse_request
-from soma_protocol.messages import Item, Request
+from soma_protocol.messages import Item, StewardApproval
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
@@ -28,31 +28,33 @@ _STANDARD_ITEM_FIELDS = frozenset(
 _STANDARD_ATTACHMENT_FIELDS = frozenset(("name", "size", "sha256", "key"))
 
 
-def list_signed_requests(peer: LocalPeer, *, only_open: bool = False) -> list[Approval]:
+def list_signed_approvals(peer: LocalPeer, *, only_open: bool = False) -> list[Approval]:
     """Return the peer's own requests, then the received ones. `only_open` omits closed own ones."""
     store = peer.home[ApprovalStore]
     own = store.list_open() if only_open else store.select(decider="steward")
-    requests = [_describe_own(peer, request) for request in own]
+    approvals = [_describe_own(peer, approval) for approval in own]
     is_mailbox = get_authorization(peer).is_mailbox
-    for topic in peer.home.escalations.list_topics(Request.kind) if is_mailbox else ():
+    for topic in peer.home.escalations.list_topics(StewardApproval.kind) if is_mailbox else ():
         stored = peer.home.messages.get(topic.item)
         message = load_stored_item(stored.data, understood=bool(stored.understood))
-        if isinstance(message.body, Request):
-            requests.append(_describe_received(peer, message, message.body))
-    return requests
+        if isinstance(message.body, StewardApproval):
+            approvals.append(_describe_received(peer, message, message.body))
+    return approvals
 
 
-def _describe_own(peer: LocalPeer, request: Approval) -> Approval:
-    stored = peer.home.messages.get(request.id, cancelled=True)
+def _describe_own(peer: LocalPeer, approval: Approval) -> Approval:
+    stored = peer.home.messages.get(approval.id, cancelled=True)
     item = load_stored_item(stored.data, understood=True) if stored.has_content else None
-    request = replace(request, request=request.id if get_authorization(peer).is_mailbox else None)
-    request = _add_content(peer, request, peer.address, item)
-    return _add_decision(peer, request, peer.address) if request.state == "open" else request
+    approval = replace(
+        approval, message_id=approval.id if get_authorization(peer).is_mailbox else None
+    )
+    approval = _add_content(peer, approval, peer.address, item)
+    return _add_decision(peer, approval, peer.address) if approval.state == "open" else approval
 
 
-def _describe_received(peer: LocalPeer, message: Item, body: Request) -> Approval:
+def _describe_received(peer: LocalPeer, message: Item, body: StewardApproval) -> Approval:
     author = message.head.author
-    request = Approval(
+    approval = Approval(
         message.id,
         "item",
         message.id,
@@ -60,39 +62,39 @@ def _describe_received(peer: LocalPeer, message: Item, body: Request) -> Approva
         decider="steward",
         at=format_timestamp(message.head.at),
         details={"audience": body.audience, "rule": body.rule, "deadline_ms": body.until},
-        request=message.id,
+        message_id=message.id,
     )
     try:
-        parsed = parse_request(body, peer.identity.network, author, find_body_type)
+        parsed = parse_approval(body, peer.identity.network, author, find_body_type)
     except RuleError as error:
-        request = replace(request, state="invalid", reason=str(error))
-        return _add_content(peer, request, author, None)
+        approval = replace(approval, state="invalid", reason=str(error))
+        return _add_content(peer, approval, author, None)
     kind = RUN_EFFECT if parsed.effect == RUN_EFFECT else "item"
     item_id = parsed.item.id
-    request = replace(request, id=item_id, kind=kind, subject=item_id, digest=parsed.hash)
-    request = _add_decision(peer, _add_content(peer, request, author, parsed.item), author)
-    if request.state != "denied" and peer.home.escalations.is_request_withdrawn(message.id):
-        return replace(request, state="withdrawn", reason="")
-    if request.state == "open" and is_former_member(peer, author):
-        return replace(request, state="withdrawn", reason="its author is no longer a member")
-    is_expired = request.state == "open" and peer.clock.wall_ms() >= body.until
-    return replace(request, state="expired") if is_expired else request
+    approval = replace(approval, id=item_id, kind=kind, subject=item_id, digest=parsed.hash)
+    approval = _add_decision(peer, _add_content(peer, approval, author, parsed.item), author)
+    if approval.state != "denied" and peer.home.escalations.is_approval_withdrawn(message.id):
+        return replace(approval, state="withdrawn", reason="")
+    if approval.state == "open" and is_former_member(peer, author):
+        return replace(approval, state="withdrawn", reason="its author is no longer a member")
+    is_expired = approval.state == "open" and peer.clock.wall_ms() >= body.until
+    return replace(approval, state="expired") if is_expired else approval
 
 
-def _add_decision(peer: LocalPeer, request: Approval, author: str) -> Approval:
-    decision = get_authorization(peer).get_decision(request.digest, author)
+def _add_decision(peer: LocalPeer, approval: Approval, author: str) -> Approval:
+    decision = get_authorization(peer).get_decision(approval.digest, author)
     if decision is None:
-        return request
+        return approval
     if decision.decision == "deny":
-        return replace(request, state="denied", reason=decision.reason)
+        return replace(approval, state="denied", reason=decision.reason)
     is_valid = decision.until is None or peer.clock.wall_ms() < decision.until
-    return replace(request, state="approved") if is_valid else request
+    return replace(approval, state="approved") if is_valid else approval
 
 
-def _add_content(peer: LocalPeer, request: Approval, author: str, item: Item | None) -> Approval:
+def _add_content(peer: LocalPeer, approval: Approval, author: str, item: Item | None) -> Approval:
     """Say exactly what a request would allow. An invalid, cancelled or erased one has no item."""
-    audience = request.details["audience"]
-    kind = get_policy_kind(item) if item else request.details.get("policy_kind", "item")
+    audience = approval.details["audience"]
+    kind = get_policy_kind(item) if item else approval.details.get("policy_kind", "item")
     action = f"send this {kind} to {peer.short_name(audience)}"
     if audience == ALL:
         action = f"publish this {kind} to all peers"
@@ -103,10 +105,10 @@ def _add_content(peer: LocalPeer, request: Approval, author: str, item: Item | N
         for file in (item.head.attachments if item else ())
     ]
     sender = peer.short_name(author)
-    until = format_minute(format_timestamp(request.details["deadline_ms"]))
-    notes += [f"{sender} says: {request.details['rule']}", f"deadline: {until} UTC"]
+    until = format_minute(format_timestamp(approval.details["deadline_ms"]))
+    notes += [f"{sender} says: {approval.details['rule']}", f"deadline: {until} UTC"]
     return replace(
-        request,
+        approval,
         sender=sender,
         summary=f"{sender} requests approval to {action}",
         text=_quote_item(item) if item else "",

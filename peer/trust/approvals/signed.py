@@ -37,38 +37,38 @@ from peer.trust.governance.charter_rules import (
 )
 from peer.trust.governance.escalations import compose_automatic
 from soma_protocol import DAY_MS, canonical, limits
+from soma_protocol.governance.approval import compute_approval_hash
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.governance.request import compute_request_hash
-from soma_protocol.messages import Escalation, Item, Request, item_hash
+from soma_protocol.messages import Escalation, Item, StewardApproval, item_hash
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.home.storage.governance.outgoing import UnpagedItem
 
-REQUEST_TTL_DAYS = 7
-MAX_OPEN_REQUESTS = 100
+APPROVAL_TTL_DAYS = 7
+MAX_OPEN_APPROVALS = 100
 NO_LONGER_NEEDED = "approval is no longer required"
 
 
 def find_refusal_reason(peer: LocalPeer, item: Item) -> str | None:
     """Return the reason why approval cannot be requested for an item, or None if it can."""
-    if len(item.data) > limits.request_bytes_max:
+    if len(item.data) > limits.approval_bytes_max:
         return (
-            f"items over {limits.request_bytes_max} bytes are too large for an approval request; "
+            f"items over {limits.approval_bytes_max} bytes are too large for an approval request; "
             "shorten the text"
         )
-    if is_request_queue_full(peer):
+    if is_approval_queue_full(peer):
         return (
-            f"{MAX_OPEN_REQUESTS} items are already waiting for approval; list them with `peer "
+            f"{MAX_OPEN_APPROVALS} items are already waiting for approval; list them with `peer "
             "steward approvals`"
         )
     return None
 
 
-def is_request_queue_full(peer: LocalPeer) -> bool:
+def is_approval_queue_full(peer: LocalPeer) -> bool:
     """Return whether another request would exceed the limit on open ones."""
-    return len(peer.home[ApprovalStore].list_open()) >= MAX_OPEN_REQUESTS
+    return len(peer.home[ApprovalStore].list_open()) >= MAX_OPEN_APPROVALS
 
 
 def hold_for_approval(
@@ -89,10 +89,10 @@ def hold_for_approval(
         subject: The name under which the caller finds the request again; by default the item's id.
     """
     peer.home.sent.add([item], audience, peer.clock.wall_ms(), state="held")
-    _create_request(peer, item.id, item.data, audience, decision, subject or item.id)
+    _create_approval(peer, item.id, item.data, audience, decision, subject or item.id)
 
 
-def _create_request(
+def _create_approval(
     peer: LocalPeer,
     item_id: str,
     data: bytes,
@@ -100,14 +100,14 @@ def _create_request(
     decision: PolicyDecision,
     subject: str,
 ) -> Approval:
-    """Store or reopen a request that expires after `REQUEST_TTL_DAYS`."""
+    """Store or reopen a request that expires after `APPROVAL_TTL_DAYS`."""
     now = peer.clock.wall_ms()
-    ttl_ms = REQUEST_TTL_DAYS * DAY_MS
-    request = Approval(
+    ttl_ms = APPROVAL_TTL_DAYS * DAY_MS
+    approval = Approval(
         item_id,
         RUN_EFFECT if decision.effect == RUN_EFFECT else "item",
         subject,
-        compute_request_hash(peer.identity.network, peer.address, audience, item_hash(data)),
+        compute_approval_hash(peer.identity.network, peer.address, audience, item_hash(data)),
         decider="steward",
         at=format_timestamp(now),
         details={
@@ -121,44 +121,44 @@ def _create_request(
         },
     )
     for earlier in peer.home[ApprovalStore].select(id=item_id):
-        request = replace(earlier, state="open", reason="")
-    peer.home[ApprovalStore].save(request)
-    return request
+        approval = replace(earlier, state="open", reason="")
+    peer.home[ApprovalStore].save(approval)
+    return approval
 
 
-def advance_requests(peer: LocalPeer) -> None:
+def advance_approvals(peer: LocalPeer) -> None:
     """Apply decisions, end obsolete requests and tell the stewards, in a transaction of its own."""
     store = peer.home[ApprovalStore]
     has_problem = peer.home.problems.list_open("no_mailbox", "stale_approvals")
     if has_problem or have_rules_changed(peer) or store.list_open() or store.list_unreported():
         with peer.home.transaction(durable=False):
-            expire_requests(peer)
+            expire_approvals(peer)
             _report_unanswered(peer)
-            send_requests(peer)
+            send_to_stewards(peer)
             _send_withdrawals(peer)
 
 
-def send_requests(peer: LocalPeer) -> None:
+def send_to_stewards(peer: LocalPeer) -> None:
     """Queue each open request for every steward's mailbox that has not been sent it yet."""
     auth = get_authorization(peer)
-    requests = peer.home[ApprovalStore].list_open()
-    for request in requests:
-        details = request.details
+    approvals = peer.home[ApprovalStore].list_open()
+    for approval in approvals:
+        details = approval.details
         for mailbox in map(peer.full_address, auth.mailboxes):
             if mailbox not in details["mailboxes"] and is_within_auto_send_limit(peer, mailbox):
-                body = Request(
+                body = StewardApproval(
                     audience=details["audience"],
-                    item=canonical.decode(peer.home.messages.get(request.id).data),
+                    item=canonical.decode(peer.home.messages.get(approval.id).data),
                     rule=details["rule"][:500],
                     until=details["deadline_ms"],
                 )
                 peer.home.sent.add([compose_automatic(peer, body)], mailbox, peer.clock.wall_ms())
                 details["mailboxes"].append(mailbox)
-                peer.home[ApprovalStore].save(request)
+                peer.home[ApprovalStore].save(approval)
     _update_problem(
         peer,
         "no_mailbox",
-        0 if auth.mailboxes or auth.is_mailbox else len(requests),
+        0 if auth.mailboxes or auth.is_mailbox else len(approvals),
         "waiting for approval, but no steward has a peer in this cluster to receive the request",
         "a steward must join as a peer and be admitted with `peer member admit NAME --steward`",
     )
@@ -166,30 +166,30 @@ def send_requests(peer: LocalPeer) -> None:
 
 def _send_withdrawals(peer: LocalPeer) -> None:
     """Tell the stewards which requests no longer need a decision (ASK-18)."""
-    for request in peer.home[ApprovalStore].list_unreported():
+    for approval in peer.home[ApprovalStore].list_unreported():
         body = Escalation(
-            key=f"request:{request.details['audience']}:{request.id}",
-            text=f"the approval request {request.id[:8]} is withdrawn and needs no decision",
+            key=f"request:{approval.details['audience']}:{approval.id}",
+            text=f"the approval request {approval.id[:8]} is withdrawn and needs no decision",
             severity="info",
             resolved=True,
         )
-        for mailbox in list(request.details["mailboxes"]):
+        for mailbox in list(approval.details["mailboxes"]):
             if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
                 if not is_within_auto_send_limit(peer, mailbox):
                     continue
                 peer.home.sent.add([compose_automatic(peer, body)], mailbox, peer.clock.wall_ms())
-            request.details["mailboxes"].remove(mailbox)
-            peer.home[ApprovalStore].save(request)
+            approval.details["mailboxes"].remove(mailbox)
+            peer.home[ApprovalStore].save(approval)
 
 
 def _report_unanswered(peer: LocalPeer) -> None:
     """Keep a problem open, which reminds the stewards, while a request is over a day old."""
-    stale_ms = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
-    requests = filterfalse(_is_suspended, peer.home[ApprovalStore].list_open())
+    stale_ms = peer.age_ms + (APPROVAL_TTL_DAYS - 1) * DAY_MS
+    approvals = filterfalse(_is_suspended, peer.home[ApprovalStore].list_open())
     _update_problem(
         peer,
         "stale_approvals",
-        sum(request.details["due_ms"] <= stale_ms for request in requests),
+        sum(approval.details["due_ms"] <= stale_ms for approval in approvals),
         "still waiting for approval after a day",
         "a steward must run `peer steward approvals`, and approve or deny each request",
     )
@@ -211,86 +211,86 @@ def apply_decisions(peer: LocalPeer) -> None:
     """
     if not have_rules_changed(peer):
         return
-    requests = peer.home[ApprovalStore].list_open() + peer.home[ApprovalStore].list_unsent()
-    for request in filterfalse(_is_suspended, requests):
-        _apply_decision(peer, request)
+    approvals = peer.home[ApprovalStore].list_open() + peer.home[ApprovalStore].list_unsent()
+    for approval in filterfalse(_is_suspended, approvals):
+        _apply_decision(peer, approval)
     for item in peer.home.outgoing.list_unpaged():
         _reevaluate_queued_item(peer, item)
-    if not any(map(_is_suspended, requests)):  # Otherwise a decision may remain to be applied.
+    if not any(map(_is_suspended, approvals)):  # Otherwise a decision may remain to be applied.
         peer.home.state.put(state_keys.APPLIED_RULES_HASH, get_rules_hash(peer))
 
 
-def _is_suspended(request: Approval) -> bool:
+def _is_suspended(approval: Approval) -> bool:
     """Return whether a request is for a task, while no installed part runs tasks (FORMAT-190)."""
-    return request.kind == RUN_EFFECT and RUN_EFFECT not in list_kind_names()
+    return approval.kind == RUN_EFFECT and RUN_EFFECT not in list_kind_names()
 
 
-def expire_requests(peer: LocalPeer) -> None:
+def expire_approvals(peer: LocalPeer) -> None:
     """Apply new decisions, then end the requests that have timed out or become obsolete."""
     apply_decisions(peer)
-    for request in filterfalse(_is_suspended, peer.home[ApprovalStore].list_open()):
-        if not _close_if_obsolete(peer, request) and request.details["due_ms"] <= peer.age_ms:
-            close_request(peer, request, "expired")
-            _report_rejection(peer, request, "the approval request expired without a decision")
+    for approval in filterfalse(_is_suspended, peer.home[ApprovalStore].list_open()):
+        if not _close_if_obsolete(peer, approval) and approval.details["due_ms"] <= peer.age_ms:
+            close_approval(peer, approval, "expired")
+            _report_rejection(peer, approval, "the approval request expired without a decision")
 
 
-def _apply_decision(peer: LocalPeer, request: Approval) -> None:
+def _apply_decision(peer: LocalPeer, approval: Approval) -> None:
     """Release or drop one held item according to the current decisions and charters."""
-    decision = get_authorization(peer).get_decision(request.digest, peer.address)
+    decision = get_authorization(peer).get_decision(approval.digest, peer.address)
     if decision is not None and decision.decision == "deny":
-        close_request(peer, request, "denied", decision.reason)
+        close_approval(peer, approval, "denied", decision.reason)
         suffix = f": {decision.reason}" if decision.reason else ""
-        _report_rejection(peer, request, f"denied by a steward{suffix}")
+        _report_rejection(peer, approval, f"denied by a steward{suffix}")
         return
-    is_open = request.state == "open"
-    if is_open and _close_if_obsolete(peer, request):
+    is_open = approval.state == "open"
+    if is_open and _close_if_obsolete(peer, approval):
         return
     now = peer.clock.wall_ms()
     is_approved = decision is not None and (decision.until is None or now < decision.until)
-    if request.kind == RUN_EFFECT:  # Policy is checked again when the task starts.
+    if approval.kind == RUN_EFFECT:  # Policy is checked again when the task starts.
         if is_approved:
-            close_request(peer, request, "approved")
-            load_kind(peer, request.kind).release(request)
+            close_approval(peer, approval, "approved")
+            load_kind(peer, approval.kind).release(approval)
         return
-    stored = peer.home.messages.get(request.id)
+    stored = peer.home.messages.get(approval.id)
     evaluation = evaluate_policy(peer, stored.kind, stored.audience)
     if evaluation.verdict == "forbidden":
-        forbid_request(peer, request, evaluation.rule)
+        forbid_approval(peer, approval, evaluation.rule)
     elif is_open and is_approved:
-        _release_item(peer, request, "approved", "")
-    elif is_open and evaluation.verdict != "approve" and peer.age_ms < request.details["due_ms"]:
-        _release_item(peer, request, "withdrawn", NO_LONGER_NEEDED)
+        _release_item(peer, approval, "approved", "")
+    elif is_open and evaluation.verdict != "approve" and peer.age_ms < approval.details["due_ms"]:
+        _release_item(peer, approval, "withdrawn", NO_LONGER_NEEDED)
 
 
-def close_request(peer: LocalPeer, request: Approval, state: str, reason: str = "") -> None:
+def close_approval(peer: LocalPeer, approval: Approval, state: str, reason: str = "") -> None:
     """Give a request its final state, and drop its item unless it has already been sent."""
-    peer.home[ApprovalStore].close(request.id, state, reason)
-    peer.home.outgoing.drop_item(request.id)
+    peer.home[ApprovalStore].close(approval.id, state, reason)
+    peer.home.outgoing.drop_item(approval.id)
 
 
-def forbid_request(peer: LocalPeer, request: Approval, rule: str) -> None:
+def forbid_approval(peer: LocalPeer, approval: Approval, rule: str) -> None:
     """Drop the item or fail the task of a request that `rule` now forbids."""
-    close_request(peer, request, "forbidden", rule)
-    _report_rejection(peer, request, rule)
+    close_approval(peer, approval, "forbidden", rule)
+    _report_rejection(peer, approval, rule)
 
 
-def _close_if_obsolete(peer: LocalPeer, request: Approval) -> bool:
+def _close_if_obsolete(peer: LocalPeer, approval: Approval) -> bool:
     """Withdraw an open request whose task, insight or recipient is gone; return whether it is."""
-    audience = request.details["audience"]
-    if request.kind == RUN_EFFECT:
-        kind = load_kind(peer, request.kind)
-        if kind.is_waiting(request):
+    audience = approval.details["audience"]
+    if approval.kind == RUN_EFFECT:
+        kind = load_kind(peer, approval.kind)
+        if kind.is_waiting(approval):
             return False
         reason = "the task has ended or moved"
-        kind.release(request)  # Retrying the task creates a new request.
-    elif audience == ALL and peer.home.outgoing.is_superseded(request.id):
+        kind.release(approval)  # Retrying the task creates a new request.
+    elif audience == ALL and peer.home.outgoing.is_superseded(approval.id):
         reason = "the insight was superseded"
     elif audience != ALL and is_former_member(peer, audience):
         reason = "its recipient is no longer a member"
-        _report_rejection(peer, request, reason)
+        _report_rejection(peer, approval, reason)
     else:
         return False
-    close_request(peer, request, "withdrawn", reason)
+    close_approval(peer, approval, "withdrawn", reason)
     return True
 
 
@@ -299,19 +299,21 @@ def is_former_member(peer: LocalPeer, address: str) -> bool:
     return "@" not in peer.short_name(address) and not get_authorization(peer).admits(address)
 
 
-def _release_item(peer: LocalPeer, request: Approval, state: str, reason: str) -> None:
+def _release_item(peer: LocalPeer, approval: Approval, state: str, reason: str) -> None:
     """Queue a held item, and add it to the knowledge graph so that it can answer questions."""
     from peer.home import ingest  # Deferred: an idle tick does not need it.
 
-    peer.home[ApprovalStore].close(request.id, state, reason)
-    if peer.home.outgoing.release_item(request.id):
-        item = load_stored_item(peer.home.messages.get(request.id).data, understood=True)
-        ingest.ingest_knowledge(peer, item, request.details["audience"])
+    peer.home[ApprovalStore].close(approval.id, state, reason)
+    if peer.home.outgoing.release_item(approval.id):
+        item = load_stored_item(peer.home.messages.get(approval.id).data, understood=True)
+        ingest.ingest_knowledge(peer, item, approval.details["audience"])
 
 
 def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     """Check an item that is not in a page yet against the current policy."""
-    if any(request.state == "approved" for request in peer.home[ApprovalStore].select(id=item.id)):
+    if any(
+        approval.state == "approved" for approval in peer.home[ApprovalStore].select(id=item.id)
+    ):
         return
     head = load_stored_item(item.data, understood=True).head
     # An agent's tasks were checked when it submitted them.
@@ -330,8 +332,8 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
         )
     elif evaluation.verdict == "approve" or _is_denied(peer, item):
         peer.home.outgoing.hold_item(item.id)
-        request = _create_request(peer, item.id, item.data, item.audience, evaluation, item.id)
-        _apply_decision(peer, request)
+        approval = _create_approval(peer, item.id, item.data, item.audience, evaluation, item.id)
+        _apply_decision(peer, approval)
 
 
 def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
@@ -339,25 +341,25 @@ def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
 
     A home restored from a backup may have lost the request, but the denial still applies.
     """
-    digest = compute_request_hash(
+    digest = compute_approval_hash(
         peer.identity.network, peer.address, item.audience, item_hash(item.data)
     )
     decision = get_authorization(peer).get_decision(digest, peer.address)
     return decision is not None and decision.decision == "deny"
 
 
-def _report_rejection(peer: LocalPeer, request: Approval, reason: str) -> None:
+def _report_rejection(peer: LocalPeer, approval: Approval, reason: str) -> None:
     """Fail the task, or open a problem for the item, of a request that was not approved."""
-    if request.kind == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
-        load_kind(peer, request.kind).reject(request, reason)
+    if approval.kind == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
+        load_kind(peer, approval.kind).reject(approval, reason)
         return
-    short_id = request.id[:8]
-    action = f"{request.details['effect']} {request.details['policy_kind']}"
+    short_id = approval.id[:8]
+    action = f"{approval.details['effect']} {approval.details['policy_kind']}"
     peer.home.problems.open(
         "denied_item",
         "warn",
         f"item {short_id} ({action}) will not be sent: {reason}",
         f"view it with `peer message show {short_id}`, then revise it or ask a steward",
         peer.clock.wall_ms(),
-        request.id,
+        approval.id,
     )

@@ -41,7 +41,7 @@ class Approval(JsonModel):
         agent: The name of the agent that waits for the decision, or "".
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
-        request: The ID of the message with which a steward's mailbox was asked, if any.
+        message_id: The ID of the message with which a steward's mailbox was asked, if any.
         signed: A description of the steward who decided, if any.
     """
 
@@ -61,7 +61,7 @@ class Approval(JsonModel):
     agent: str = ""
     notes: tuple[str, ...] = ()
     obstacle: str = ""
-    request: str | None = None
+    message_id: str | None = None
     signed: str | None = None
 
 
@@ -92,7 +92,7 @@ class ApprovalStore(Store):
 
     def list_open(self, decider: str = "steward") -> list[Approval]:
         """Return the requests that wait for a steward, or for the user."""
-        return [request for request in self.select(state="open") if request.decider == decider]
+        return [approval for approval in self.select(state="open") if approval.decider == decider]
 
     def list_unsent(self) -> list[Approval]:
         """Return the approved requests whose items are not in a page yet."""

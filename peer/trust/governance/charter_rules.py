@@ -41,8 +41,8 @@ from soma_protocol.messages import (
     Handover,
     Item,
     PendingApprovals,
-    Request,
     Sharing,
+    StewardApproval,
     UserDecision,
 )
 from soma_protocol.names import describe_scope
@@ -53,7 +53,7 @@ MAX_AUTO_SENDS_PER_HOUR = 30  # Per recipient.
 EXEMPT_KINDS: Final = frozenset(
     (
         Escalation.kind,
-        Request.kind,
+        StewardApproval.kind,
         Erasure.kind,
         Copies.kind,
         Sharing.kind,

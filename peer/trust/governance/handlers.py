@@ -7,7 +7,7 @@ from soma_protocol.effect import Effect, RecordEscalation
 from soma_protocol.handler import HandlerView, Received
 from soma_protocol.messages import (
     Escalation,
-    Request,
+    StewardApproval,
     item_id,
 )
 
@@ -24,7 +24,7 @@ def record_escalation_topic(received: Received, view: HandlerView) -> list[Effec
     match item.body:
         case Escalation(key=key, resolved=resolved):
             return [RecordEscalation(topic=f"escalation:{key}", resolved=resolved)]
-        case Request(audience=audience, item=held_item):
+        case StewardApproval(audience=audience, item=held_item):
             return [
                 RecordEscalation(
                     topic=f"request:{audience}:{item_id(canonical.encode_unchecked(held_item))}"

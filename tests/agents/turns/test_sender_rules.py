@@ -8,7 +8,7 @@ import pytest
 
 from peer.agents.turns import senders
 from peer.bus.mail.sender import load_readable_head
-from peer.trust.approvals.kinds import build_request, store_decision
+from peer.trust.approvals.kinds import build_approval, store_decision
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, allows, build_classifier
@@ -34,7 +34,9 @@ def decide(office: Office, state: Any, reason: str = "", **details: Any) -> None
     reader = build_filter(office).find_agent("reader")
     assert reader is not None
     scope = {**build_filter(office).describe_scope(reader), **details}
-    request = build_request(office.agent, SENDER_KIND, "clerk/reader", "Accept?", "", details=scope)
+    request = build_approval(
+        office.agent, SENDER_KIND, "clerk/reader", "Accept?", "", details=scope
+    )
     with office.agent.home.transaction():
         store_decision(office.agent, replace(request, state=state, reason=reason))
 

@@ -198,7 +198,7 @@ def test_each_sender_has_one_request_with_its_first_message_for_each_recipient(m
     for subject in ("ops/ada", "pay/ben"):
         decide(team[OWNER], requests.pop(subject), approve=True)
     assert {request.subject for request in list_pending(team[OWNER])} == {*requests}
-    listed = SenderApprovals(team[OWNER]).list_requests()
+    listed = SenderApprovals(team[OWNER]).list_approvals()
     assert [each.subject for each in listed if each.state == "approved"] == ["ops/ada", "pay/ben"]
     team.run()
     assert [team.list_texts(name) for name in ("ops", "pay")] == [

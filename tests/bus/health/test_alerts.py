@@ -10,7 +10,7 @@ import pytest
 from peer.bus.health import alerts
 from peer.interfaces.views.action_items import list_action_items
 from peer.membership.stewards.halts import sign_halt
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_protocol.health_issues import MAX_ALERTS, HealthIssue
@@ -173,7 +173,7 @@ def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request
         harness.network.run_rounds(2)
         harness.run_rounds(3, SLOW)
         assert harness.alerts == []
-        assert list_signed_requests(harness.network.peers["core"]) == []
+        assert list_signed_approvals(harness.network.peers["core"]) == []
         assert harness.list_problems("core") == [("critical", SLOW.text)]
         assert harness.list_problems() == []
         assert [text for _, text in harness.list_problems("kay")] == [f"core: {SLOW.text}"]

@@ -32,7 +32,7 @@ from peer.coding.tasks.wire.task_messages import (
 from peer.coding.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.coding.tasks.worker.methods import make_task_runner
 from peer.home.local_peer import LocalPeer
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol import limits
 from soma_protocol.messages import Body
 from soma_protocol.records import replace
@@ -119,7 +119,7 @@ def test_approved_shell_command_cannot_be_repeated_by_returning_its_result(squad
     options = SharedOptions(on=scout.address, review=True)
     deliver(squad, "core", "scout", forge_submission(core, scout, method="shell", options=options))
     tick(squad, "kay")
-    [request] = list_signed_requests(squad.peers["kay"])
+    [request] = list_signed_approvals(squad.peers["kay"])
     decide_request(squad, request.id)
     tick(squad, "scout", "scout")
     assert run_ready_tasks(scout) == ["make"]
@@ -136,7 +136,7 @@ def test_approved_shell_attempt_cannot_be_assigned_again(squad: Network) -> None
     assignment = forge_assignment(core, scout, method="shell")
     deliver(squad, "core", "scout", assignment)
     tick(squad, "kay")
-    [request] = list_signed_requests(squad.peers["kay"])
+    [request] = list_signed_approvals(squad.peers["kay"])
     decide_request(squad, request.id)
     tick(squad, "scout")
     assert run_ready_tasks(scout) == ["make"]

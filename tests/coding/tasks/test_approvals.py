@@ -10,12 +10,12 @@ from peer.coding.tasks.wire.task_messages import TaskRequest
 from peer.home.item_kinds import find_body_type
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust.approvals.decisions import find_approval
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
+from soma_protocol.governance.approval import parse_approval
 from soma_protocol.governance.documents import Budget
-from soma_protocol.governance.request import parse_request
-from soma_protocol.messages import Note, Request
+from soma_protocol.messages import Note, StewardApproval
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.tasks import commands, submit
@@ -37,7 +37,7 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     assert (task.state, task.awaiting_approval) == ("waiting", 1)
     network.run_rounds(2)
     assert run_ready_tasks(core) == []
-    [row] = list_signed_requests(network.peers["kay"])
+    [row] = list_signed_approvals(network.peers["kay"])
     assert (row.sender, row.kind, "(shell)" in row.summary) == ("core", "run", True)
     assert (row.text.splitlines()[0], row.state) == ("make clean", "open")
     [item] = list_action_items(network.peers["kay"])
@@ -62,7 +62,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
     task = submit.add_task(core, "make clean", method="shell", parent=start_task(core))
     network.run_rounds()
     if end == "denied":
-        decide_request(network, list_signed_requests(network.peers["kay"])[0].id, approve=False)
+        decide_request(network, list_signed_approvals(network.peers["kay"])[0].id, approve=False)
         network.run_rounds()
     else:
         for _ in range(8):
@@ -88,7 +88,7 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     commands.cancel_task(core, task.id)
     network.tick("core")  # The steward approves before the withdrawal arrives.
     assert homes.list_approvals(core)[0].state == "withdrawn"
-    decide_request(network, list_signed_requests(network.peers["kay"])[0].id)
+    decide_request(network, list_signed_approvals(network.peers["kay"])[0].id)
     network.run_rounds()
     assert run_ready_tasks(core) == []
 
@@ -99,7 +99,7 @@ def test_steward_can_approve_a_task_created_on_their_own_peer() -> None:
     kay = network.peers["kay"]
     task = submit.add_task(kay, "make clean", method="shell", parent=start_task(kay))
     network.run_rounds()
-    [row] = list_signed_requests(kay)
+    [row] = list_signed_approvals(kay)
     assert (row.sender, row.text.splitlines()[0], row.state) == ("kay", "make clean", "open")
     assert list_action_items(kay)
     assert not [problem for problem in homes.list_problems(kay) if problem.key == "no_mailbox"]
@@ -150,7 +150,7 @@ def test_task_verification_command_needs_the_same_permission_as_a_shell_task() -
     task = submit.add_task(core, "fix it", options=TaskOptions(check="make test"))
     assert task.awaiting_approval
     network.run_rounds()
-    [row] = list_signed_requests(network.peers["kay"])
+    [row] = list_signed_approvals(network.peers["kay"])
     subject = find_approval(network.peers["kay"], row.id)
     assert 'check: "make test"' in subject.text, "the steward sees every command"
     parent = start_task(core, "something else")
@@ -211,8 +211,8 @@ def test_approval_request_is_rejected_if_addressee_does_not_fit_the_requested_ac
     ):
         item = canonical.decode(network.forge_item("core", body))
         with pytest.raises(RuleError, match=r"ASK-8: .*recipient"):
-            parse_request(
-                Request(audience=audience, item=item, until=1),
+            parse_approval(
+                StewardApproval(audience=audience, item=item, until=1),
                 network.network,
                 "core@lab.eu",
                 find_body_type,

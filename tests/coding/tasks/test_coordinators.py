@@ -15,7 +15,7 @@ from peer.coding.tasks.views.tasks import summarize_task
 from peer.coding.tasks.wire.task_messages import SharedOptions, TaskEvent
 from peer.coding.tasks.wire.task_records import MergeQueueState
 from peer.home.local_peer import LocalPeer
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -195,7 +195,7 @@ def test_worker_grants_the_least_of_its_rights_to_submitter_and_coordinator(nigh
     queue_forged_item(night["scout"], "librarian", forged)
     night.tick("scout", "librarian", "kay")
     assert run_ready_tasks(librarian) == []
-    assert len(list_signed_requests(night["kay"])) == 1
+    assert len(list_signed_approvals(night["kay"])) == 1
 
 
 @pytest.mark.costly

@@ -11,8 +11,8 @@ from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
-from peer.trust.approvals.mailbox import list_signed_requests
-from peer.trust.approvals.signed import advance_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
+from peer.trust.approvals.signed import advance_approvals
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import Rule
@@ -38,7 +38,7 @@ HOLD_INSIGHTS = Rule(effect="publish", kind="insight", verdict="approve")
 def list_states(network: Network) -> list[str]:
     """Let the peers tick, and return the states of the requests that the steward has received."""
     network.run_rounds(3)
-    return [row.state for row in list_signed_requests(network.peers["kay"])]
+    return [row.state for row in list_signed_approvals(network.peers["kay"])]
 
 
 def set_squad(network: Network, *names: str) -> None:
@@ -75,7 +75,7 @@ def test_new_squad_starts_a_held_task_unless_it_was_denied(
     task = dispatch_task(network, "look", **destination)
     assert list_states(network) == ["open"]
     if is_denied:
-        decide_request(network, list_signed_requests(network.peers["kay"])[0].id, approve=False)
+        decide_request(network, list_signed_approvals(network.peers["kay"])[0].id, approve=False)
     set_squad(network, "core", "scout")
     assert list_states(network) == ["denied" if is_denied else "withdrawn"]
     assert run_ready_tasks(network.peers["scout"]) == ([] if is_denied else ["look"])
@@ -177,7 +177,7 @@ def test_released_item_is_held_again_if_the_charter_tightens_before_it_is_sent()
     network.sign_charter(ALLOW_NOOP)
     core.last_polled_ms.clear()
     refresh_documents(core)
-    advance_requests(core)
+    advance_approvals(core)
     assert homes.list_approvals(core)[0].state == "withdrawn"
     network.sign_charter(HOLD_INSIGHTS)
     assert list_states(network) == ["open"]

@@ -15,7 +15,7 @@ from peer.coding.tasks.submission import submit
 from peer.coding.tasks.wire.task_messages import TaskEvent
 from peer.coding.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.home.config import settings
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol import limits
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
@@ -58,7 +58,7 @@ def test_approval_lets_a_remote_shell_command_run_only_once() -> None:
     """TEAM-38."""
     network = make_squad_network(work_shell="yes")
     send_assignment(network, "shell")
-    decide_request(network, list_signed_requests(network.peers["kay"])[0].id)
+    decide_request(network, list_signed_approvals(network.peers["kay"])[0].id)
     network.run_rounds(2)
     assert run_ready_tasks(network.peers["scout"]) == ["make"]
     for attempt, method in ((2, "shell"), (3, "noop")):
@@ -93,7 +93,7 @@ def test_remote_tasks_cannot_exceed_the_limit_on_open_approval_requests(
         body = forge_submission(network.peers["core"], network.peers["scout"], id=letter + ID[1:])
         queue_forged_item(network.peers["core"], "scout", body)
     network.run_rounds(2)
-    assert len(list_signed_requests(network.peers["kay"])) == 3
+    assert len(list_signed_approvals(network.peers["kay"])) == 3
 
 
 @pytest.mark.integration

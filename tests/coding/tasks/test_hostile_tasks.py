@@ -20,7 +20,7 @@ from peer.engines import environment as user_environment
 from peer.engines.settings import WORK
 from peer.home.config import settings
 from peer.home.config.settings_editor import update_settings
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.support.agents.mcp_client import connect_mcp, run_async
@@ -152,7 +152,7 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
         core, ["scout"], [body], files=[AttachmentSource("Makefile", lambda: iter([b"all:; id"]))]
     )
     network.run_rounds(3)
-    assert list_signed_requests(network.peers["kay"]) == []
+    assert list_signed_approvals(network.peers["kay"]) == []
     assert homes.list_received_tasks(network.peers["scout"]) == []
     for parent, target in ((None, "scout"), (start_task(core), "")):
         with pytest.raises(UsageError, match="cannot have attachments"):

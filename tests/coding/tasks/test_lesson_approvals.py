@@ -27,7 +27,7 @@ def core() -> LocalPeer:
     return make_network("core").peers["core"]
 
 
-def list_requests(peer: LocalPeer) -> list[Approval]:
+def list_open_lessons(peer: LocalPeer) -> list[Approval]:
     return [each for each in list_approvals(peer) if (each.kind, each.state) == ("lesson", "open")]
 
 
@@ -36,11 +36,11 @@ def test_lesson_is_published_exactly_as_it_was_approved(core: LocalPeer, is_appr
     """LESSON-5."""
     submit.add_task(core, "Repair the valve.", origin=FROM_ISSUE)
     finish_tasks(core, lesson=f"{LESSON}\U000e0041\U000e0042")
-    [request] = list_requests(core)
+    [request] = list_open_lessons(core)
     assert (request.text, list_lessons(core)) == (LESSON, [])
     decide(core, request, approve=is_approved)
     assert [lesson["text"] for lesson in list_lessons(core)] == [LESSON] * is_approved
-    assert not list_requests(core)
+    assert not list_open_lessons(core)
 
 
 def test_approval_does_not_cover_the_lesson_of_a_later_attempt(core: LocalPeer) -> None:
@@ -48,12 +48,12 @@ def test_approval_does_not_cover_the_lesson_of_a_later_attempt(core: LocalPeer) 
     options = TaskOptions(review=True)
     task = submit.add_task(core, "Repair the valve.", options=options, origin=FROM_ISSUE)
     finish_tasks(core)
-    assert not list_requests(core), "its result is not accepted"
+    assert not list_open_lessons(core), "its result is not accepted"
     submit_command(core, homes.get_task(core, task.id), "reject", "Try again.")
     finish_tasks(core, lesson="Run the export script.")
     submit_command(core, homes.get_task(core, task.id), "accept")
     publish_lessons_now(core)
-    [request] = list_requests(core)
+    [request] = list_open_lessons(core)
     assert (request.text, list_lessons(core)) == ("Run the export script.", [])
     with pytest.raises(UsageError):
         decide(core, replace(request, id="a" * 16), approve=True)
@@ -65,7 +65,7 @@ def test_lesson_of_a_dependent_task_is_held_too(core: LocalPeer) -> None:
     finish_tasks(core, lesson="")
     submit.add_task(core, "Repair the valve.", after=[first.id])
     finish_tasks(core)
-    assert (len(list_requests(core)), list_lessons(core)) == (1, [])
+    assert (len(list_open_lessons(core)), list_lessons(core)) == (1, [])
 
 
 @pytest.mark.costly
@@ -84,4 +84,4 @@ def test_teammates_machine_publishes_no_such_lesson(is_dependent: bool) -> None:
     finish_tasks(squad["first"])
     squad.tick("core", *WORKERS, minutes=3)
     assert squad.get(task).state == "done"
-    assert (list_requests(squad["first"]), list_lessons(squad["first"])) == ([], [])
+    assert (list_open_lessons(squad["first"]), list_lessons(squad["first"])) == ([], [])

@@ -19,7 +19,7 @@ from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.status import build_status
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.homes import tasks as homes
@@ -217,7 +217,7 @@ def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict
         return shown.state, shown.awaiting_approval
 
     assert get_displayed_state() == ("waiting", True)
-    [request] = list_signed_requests(network.peers["kay"])
+    [request] = list_signed_approvals(network.peers["kay"])
     decide_request(network, request.id[:8])
     network.run_rounds(2)
     states = []

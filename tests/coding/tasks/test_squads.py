@@ -24,7 +24,7 @@ from peer.coding.tasks.worker.loop import recover_orphaned_tasks, run_slot
 from peer.engines.selection import rate_limits
 from peer.engines.selection.status import ALL_PAUSED_REASON
 from peer.home.config import settings
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from peer.trust.governance import charter_rules
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
@@ -97,7 +97,7 @@ def test_remote_shell_task_always_needs_approval_and_agent_task_only_outside_the
     assert run_ready_tasks(scout) == ([] if needs_approval else ["make clean"])
     if needs_approval:
         network.run_rounds()
-        [row] = list_signed_requests(network.peers["kay"])
+        [row] = list_signed_approvals(network.peers["kay"])
         assert (row.sender, row.text.splitlines()[0]) == ("scout", "make clean")
         assert "core@" in row.details["rule"]
         decide_request(network, row.id[:8])
@@ -143,7 +143,7 @@ def test_remote_task_denied_by_a_steward_fails_and_is_not_reassigned() -> None:
     network = make_squad_network("scout")
     task = dispatch_task(network, "fix it", on="scout")
     network.run_rounds()
-    decide_request(network, list_signed_requests(network.peers["kay"])[0].id, approve=False)
+    decide_request(network, list_signed_approvals(network.peers["kay"])[0].id, approve=False)
     network.run_rounds(3)
     assert get_outcome(network, task) == ("failed", "denied by a steward: no!")
     network.run_rounds(3)
@@ -191,7 +191,7 @@ def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
     assign.dispatch_pending(ada)
     run_all_rounds([lab, region], 4)
     assert run_ready_tasks(core) == []
-    decide_request(region, list_signed_requests(region.peers["kay"])[0].id)
+    decide_request(region, list_signed_approvals(region.peers["kay"])[0].id)
     run_all_rounds([lab, region], 2)
     assert run_ready_tasks(core) == ["echo hello"]
     run_all_rounds([lab, region], 4)
@@ -305,7 +305,7 @@ def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial
     task = dispatch_task(network, "fix it", on="scout")
     network.run_rounds()
     assert homes.get_task(network.peers["core"], task.id).awaiting_approval
-    decide_request(network, list_signed_requests(network.peers["kay"])[0].id, approve=False)
+    decide_request(network, list_signed_approvals(network.peers["kay"])[0].id, approve=False)
     network.run_rounds(3)
     assert [len(list_task_items(network.peers[name])) for name in ("core", "scout")] == [
         1,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
 from tests.support.governance.stewards import reset_stewards
@@ -60,7 +60,7 @@ def test_approval_that_a_reset_voids_has_to_be_given_again() -> None:
 
     def approve() -> None:
         network.run_rounds(2)
-        rows = list_signed_requests(network.peers["kay"])
+        rows = list_signed_approvals(network.peers["kay"])
         (request,) = [row for row in rows if row.state == "open" and row.id not in seen]
         seen.add(request.id)
         decide_request(network, request.id)

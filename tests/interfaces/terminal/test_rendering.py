@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.interfaces.formatting.terminal import display_width
-from peer.interfaces.terminal.rendering import render_markdown, render_request
+from peer.interfaces.terminal.rendering import render_approval, render_markdown
 from peer.trust.approvals.store import Approval
 
 PIECES = (
@@ -63,7 +63,7 @@ def test_request_is_shown_literally_and_in_full() -> None:
     """TERM-2."""
     rows = [f"**{number}** <!-- x -->" for number in range(300)]
     request = Approval("id", "call", "", "", "books wants it", "\n".join([*rows, "\x1b[2J"]))
-    screen = "\n".join(render_request(request, "1234", 80))
+    screen = "\n".join(render_approval(request, "1234", 80))
     assert all(row in screen for row in rows)
     assert "\x1b[2J" not in screen
 

@@ -12,7 +12,7 @@ from peer.agents.live.presence import list_shown
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.home.agent_programs import PROGRAM_MARKERS
 from peer.interfaces.formatting.terminal import display_width
-from peer.trust.approvals.kinds import build_request
+from peer.trust.approvals.kinds import build_approval
 from peer.trust.approvals.store import Approval
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.shared_approvals import Refunds, ask_for_refund, install_refunds
@@ -117,11 +117,11 @@ def test_command_prints_the_tree_for_the_user_only(laptop: Machine) -> None:
 def test_request_is_not_shown_for_an_agent_named_like_its_first_word(
     laptop: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def list_requests(kind: Refunds) -> list[Approval]:
-        return [build_request(kind.peer, "refund", "1042", "clerk of the court waits", "Pay.")]
+    def list_approvals(kind: Refunds) -> list[Approval]:
+        return [build_approval(kind.peer, "refund", "1042", "clerk of the court waits", "Pay.")]
 
     install_refunds(monkeypatch)
-    monkeypatch.setattr(Refunds, "list_requests", list_requests)
+    monkeypatch.setattr(Refunds, "list_approvals", list_approvals)
     with laptop.open("kay") as host:
         request = ask_for_refund(host)
     assert [row["id"] for row in laptop("approve", "--json").json] == [request.id]

@@ -114,7 +114,7 @@ def list_page_item_ids(body: dict[str, Any]) -> tuple[str, ...]:
     return tuple(digest_to_item_id(bytes.fromhex(item_hash)) for item_hash in body["items"])
 
 
-def compute_request_hash(network: str, author: str, audience: str, item_hash: str) -> str:
+def compute_approval_hash(network: str, author: str, audience: str, item_hash: str) -> str:
     """Compute the hash by which a steward's decision refers to an approval request.
 
     Args:

@@ -25,7 +25,7 @@ from pathlib import Path
 
 from peer.home.manifest import Manifest
 from peer.service.tick.jobs import Job
-from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval
+from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
 
 SCRIPT = Path(__file__).with_name("deploy.sh")
 
@@ -36,13 +36,13 @@ class Extension(Manifest):
 
 
 class Deployments(ApprovalKind):
-    def list_requests(self):
+    def list_approvals(self):
         if SCRIPT.exists():
-            yield build_request(self.peer, "deploy", "shop", "a deploy waits", SCRIPT.read_text())
+            yield build_approval(self.peer, "deploy", "shop", "a deploy waits", SCRIPT.read_text())
 
 
 def may_deploy(peer):
-    return any(require_approval(peer, each) for each in Deployments(peer).list_requests())
+    return any(require_approval(peer, each) for each in Deployments(peer).list_approvals())
 
 
 JOBS = [Job("deploy", lambda tick: may_deploy(tick.peer))]

@@ -16,15 +16,15 @@ from peer.membership.stewards.decisions import sign_decision
 from peer.service.tick import routing
 from peer.trust.approvals import signed
 from peer.trust.approvals.decisions import find_approval
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from peer.trust.approvals.store import Approval
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect, Publish
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.governance import verify
+from soma_protocol.governance.approval import compute_approval_hash, parse_approval
 from soma_protocol.governance.documents import Budget, Decision, Rule
-from soma_protocol.governance.request import compute_request_hash, parse_request
-from soma_protocol.messages import Insight, Question, Request
+from soma_protocol.messages import Insight, Question, StewardApproval
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from tests.support import homes
@@ -100,7 +100,7 @@ def test_held_item_is_sent_once_after_steward_approves() -> None:
     network.run_rounds(3)
     assert list_from_core(network) == []
     assert homes.list_nodes_on_topic(network.peers["core"], "metal") == []
-    (row,) = list_signed_requests(get_mailbox(network))
+    (row,) = list_signed_approvals(get_mailbox(network))
     assert (row.id, row.sender, row.state) == (sent.ids[0], "core", "open")
     assert row.text.splitlines()[0] == "copper conducts"
     done = sign_verdict(network, sent.ids[0][:8])
@@ -110,10 +110,12 @@ def test_held_item_is_sent_once_after_steward_approves() -> None:
     network.run_rounds(2)
     assert list_from_core(network) == ["core: copper conducts"]
     assert get_request(network).state == "approved"
-    assert list_signed_requests(get_mailbox(network))[0].state == "approved"
+    assert list_signed_approvals(get_mailbox(network))[0].state == "approved"
     assert len(homes.list_nodes_on_topic(network.peers["core"], "metal")) == 1
     network.run_until_idle()
-    assert [row.request is None for row in list_signed_requests(network.peers["core"])] == [True]
+    assert [row.message_id is None for row in list_signed_approvals(network.peers["core"])] == [
+        True
+    ]
     assert sum(message.kind == "request" for message in network.messages("kay")) == 1
 
 
@@ -152,7 +154,7 @@ def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: s
         sign_verdict(network, item_id, yes=False)
     for _ in range(400):
         network.run_rounds(hours=24, only=("core",))
-        rows = list_signed_requests(core)
+        rows = list_signed_approvals(core)
     assert rows == []
 
 
@@ -269,11 +271,11 @@ def test_approval_is_bound_to_exact_item_author_audience_and_network() -> None:
     assert list_from_core(network) == ["core: copper"], "an approval covers only its own item"
     assert homes.get_message(core, other).state == "held"
     digest = "1" * 64
-    hashes = {compute_request_hash(network.network, "core@lab.eu", "all", digest)}
-    hashes.add(compute_request_hash("f" * 64, "core@lab.eu", "all", digest))
-    hashes.add(compute_request_hash(network.network, "scout@lab.eu", "all", digest))
-    hashes.add(compute_request_hash(network.network, "core@lab.eu", "scout@lab.eu", digest))
-    hashes.add(compute_request_hash(network.network, "core@lab.eu", "all", "2" * 64))
+    hashes = {compute_approval_hash(network.network, "core@lab.eu", "all", digest)}
+    hashes.add(compute_approval_hash("f" * 64, "core@lab.eu", "all", digest))
+    hashes.add(compute_approval_hash(network.network, "scout@lab.eu", "all", digest))
+    hashes.add(compute_approval_hash(network.network, "core@lab.eu", "scout@lab.eu", digest))
+    hashes.add(compute_approval_hash(network.network, "core@lab.eu", "all", "2" * 64))
     assert len(hashes) == 5
 
 
@@ -282,24 +284,24 @@ def test_approval_request_for_another_peers_item_or_a_malformed_one_is_invalid()
     network = make_governed_network()
     good = canonical.decode(network.forge_item("core", make_insight("mine")))
     bodies = [
-        Request(
+        StewardApproval(
             audience="all", item=canonical.decode(network.forge_item("scout", "yours")), until=9
         ),
-        Request(audience="all", item={"kind": "note"}, until=9),
-        Request(audience="all", item=good | {"kind": "unheard-of"}, until=9),
+        StewardApproval(audience="all", item={"kind": "note"}, until=9),
+        StewardApproval(audience="all", item=good | {"kind": "unheard-of"}, until=9),
     ]
     for body in bodies:
         with pytest.raises(RuleError):
-            parse_request(body, network.network, "core@lab.eu")
+            parse_approval(body, network.network, "core@lab.eu")
         network.send("core", "kay", body)
     network.run_rounds(2)
-    rows = list_signed_requests(get_mailbox(network))
+    rows = list_signed_approvals(get_mailbox(network))
     assert [row.state for row in rows] == ["invalid"] * 3
     for row in rows:
         with pytest.raises(SomaError, match="invalid"):
             sign_verdict(network, row.id)
-    opened = parse_request(
-        Request(audience="all", item=good, until=9), network.network, "core@lab.eu"
+    opened = parse_approval(
+        StewardApproval(audience="all", item=good, until=9), network.network, "core@lab.eu"
     )
     assert opened.effect == "publish"
 
@@ -445,7 +447,7 @@ def test_approval_request_reaches_each_steward_once_including_those_added_later(
     network.run_rounds(3)
     assert "no_mailbox" not in network.problem_keys("core")
     for name in ("kay", "lee"):
-        assert [row.id for row in list_signed_requests(network.peers[name])] == [item_id]
+        assert [row.id for row in list_signed_approvals(network.peers[name])] == [item_id]
         assert sum(message.kind == "request" for message in network.messages(name)) == 1
 
 
@@ -457,7 +459,7 @@ def test_messages_wait_for_approval_and_can_be_cancelled() -> None:
     second_id = network.send("core", "scout", "second").ids[0]
     network.run_rounds(2)
     assert network.processed("scout") == []
-    rows = {row.id: row for row in list_signed_requests(get_mailbox(network))}
+    rows = {row.id: row for row in list_signed_approvals(get_mailbox(network))}
     assert rows[second_id].text == "second"
     cancel_message(network.peers["core"].home, item_id, network.clock.wall_ms())
     sign_verdict(network, item_id)
@@ -475,15 +477,15 @@ def test_messages_wait_for_approval_and_can_be_cancelled() -> None:
 def test_approval_requests_are_limited_in_size_and_number() -> None:
     """ASK-4."""
     network = make_governed_network()
-    with pytest.raises(SomaError, match=rf"\b{limits.request_bytes_max} bytes"):
+    with pytest.raises(SomaError, match=rf"\b{limits.approval_bytes_max} bytes"):
         network.send("core", "all", make_insight("x" * 50_000 + "é" * 7_200))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(signed, "MAX_OPEN_REQUESTS", 2)
+        patch.setattr(signed, "MAX_OPEN_APPROVALS", 2)
         for number in range(2):
             network.send("core", "all", make_insight(f"{number}"))
         with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer steward approvals`"):
             network.send("core", "all", make_insight("more"))
-    assert limits.request_bytes_max < limits.item_bytes_max
+    assert limits.approval_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):
         find_approval(get_mailbox(network), "aaaaaaaa")
     with pytest.raises(UsageError):
@@ -526,11 +528,11 @@ def test_open_approval_request_is_resent_to_stewards_peer_restored_from_backup()
     item_id = network.send("core", "all", make_insight("copper")).ids[0]
     before = network.backup("kay")
     network.run_rounds(2)
-    assert len(list_signed_requests(get_mailbox(network))) == 1
+    assert len(list_signed_approvals(get_mailbox(network))) == 1
     network.restart("kay", before)
     network.repair("kay")
     network.run_rounds(4)
-    assert [row.id for row in list_signed_requests(get_mailbox(network))] == [item_id]
+    assert [row.id for row in list_signed_approvals(get_mailbox(network))] == [item_id]
     sign_verdict(network, item_id)
     network.run_rounds(2)
     assert list_from_core(network) == ["core: copper"]

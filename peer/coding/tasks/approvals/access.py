@@ -18,7 +18,7 @@ from soma_protocol.records import replace
 class HostApprovals(ApprovalKind):
     """The hosts and ports of each repository. Running commands keep their access after a denial."""
 
-    def release(self, request: Approval) -> None:
+    def release(self, approval: Approval) -> None:
         """Resume the tasks whose requests are now all approved."""
         network_access.resume_tasks(self.peer)
 
@@ -26,24 +26,24 @@ class HostApprovals(ApprovalKind):
         """Start a worker for the resumed tasks."""
         start_worker(self.peer)
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield the request of each merge queue. A merge may need one for which no task waits."""
-        requests: dict[str, Approval] = {}
+        approvals: dict[str, Approval] = {}
         for queue in self.peer.home[MergeQueueStore].list_all():
             if not (queue.state.config.hosts or queue.state.config.ports):
                 continue
-            request = network_access.build_access_request(self.peer, queue)
+            approval = network_access.build_access_approval(self.peer, queue)
             tasks = self.peer.home[TaskStore].list_by_queue(queue.id)
             is_trial = queue.id == name_trial_queue(self.peer.address, queue.state.repository)
             is_needed = is_trial or any(
                 not (task.is_finished or is_sandbox_disabled(self.peer, task)) for task in tasks
             )
-            if is_needed or request.state != "open":
-                requests[request.id] = request
+            if is_needed or approval.state != "open":
+                approvals[approval.id] = approval
             else:
-                unused = replace(request, state="withdrawn", reason="no task waits for it")
-                requests.setdefault(request.id, unused)
-        yield from requests.values()
+                unused = replace(approval, state="withdrawn", reason="no task waits for it")
+                approvals.setdefault(approval.id, unused)
+        yield from approvals.values()
 
     def decide(self, approval: Approval) -> None:
         """Store the decision, and resume the tasks."""

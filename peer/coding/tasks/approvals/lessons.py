@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.coding.tasks.learning.lessons import build_lesson_request, publish_lessons_now
+from peer.coding.tasks.learning.lessons import build_lesson_approval, publish_lessons_now
 from peer.coding.tasks.storage.lessons import LessonStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.trust.approvals.kinds import ApprovalKind, store_decision
@@ -18,11 +18,11 @@ from soma_protocol.errors import UsageError
 class LessonApprovals(ApprovalKind):
     """The lessons that stay unpublished until the user has read and approved them."""
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield the request of each held lesson whose result is accepted."""
         for lesson in self.peer.home[LessonStore].list_held():
             task = self.peer.home[TaskStore].get_by_row_id(lesson.task_row_id)
-            yield build_lesson_request(self.peer, task, lesson)
+            yield build_lesson_approval(self.peer, task, lesson)
 
     def decide(self, approval: Approval) -> None:
         """Let an approved lesson be published, and delete a denied one."""
@@ -30,7 +30,7 @@ class LessonApprovals(ApprovalKind):
         with self.peer.home.transaction():
             for lesson in store.list_held():
                 task = self.peer.home[TaskStore].get_by_row_id(lesson.task_row_id)
-                if build_lesson_request(self.peer, task, lesson).id == approval.id:
+                if build_lesson_approval(self.peer, task, lesson).id == approval.id:
                     break
             else:
                 raise UsageError(

@@ -24,7 +24,7 @@ from peer.coding.tasks.views.results import list_gated_paths, needs_acceptance
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.engines.acp.permissions import is_permission_question
 from peer.home.text import one_line
-from peer.trust.approvals.kinds import ApprovalKind, build_request
+from peer.trust.approvals.kinds import ApprovalKind, build_approval
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -33,7 +33,7 @@ _MAX_TITLE_CHARS = 70
 
 
 class _TaskApprovals(ApprovalKind):
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield the request of each task that waits for the user in this way."""
         store = self.peer.home[TaskStore]
         tasks = [*store.list_by_state(("review", "needs_input")), *store.list_checkable_results()]
@@ -75,15 +75,15 @@ class PlanApprovals(_TaskApprovals):
         summary = f"task {task.id[:8]} has drafted a plan"
         title = one_line(task.text, _MAX_TITLE_CHARS)
         content = [task.attempt, draft.hash]
-        request = build_request(self.peer, "plan", task.id, summary, title, content=content)
+        approval = build_approval(self.peer, "plan", task.id, summary, title, content=content)
         obstacle = f"read the plan first, with `peer task show {task.id[:8]}`"
-        return request if draft.shown_hash == draft.hash else replace(request, obstacle=obstacle)
+        return approval if draft.shown_hash == draft.hash else replace(approval, obstacle=obstacle)
 
 
 class PatternApprovals(ApprovalKind):
     """The patterns of generated files that the user has accepted with a result (GATE-4)."""
 
-    def list_requests(self) -> Iterator[Approval]:
+    def list_approvals(self) -> Iterator[Approval]:
         """Yield the accepted and the revoked patterns."""
         for approval in self.peer.home[ApprovalStore].select(kind="generated"):
             yield replace(approval, sender=self.peer.name)
@@ -98,7 +98,7 @@ class ResultApprovals(_TaskApprovals):
         evidence = derive_evidence(task)
         facts = [describe_evidence(evidence)] if evidence else []
         show = f"peer task {'diff' if list_shown_commits(task) else 'show'} {task.id[:8]}"
-        request = build_request(
+        approval = build_approval(
             self.peer,
             "result",
             task.id,
@@ -110,7 +110,7 @@ class ResultApprovals(_TaskApprovals):
         if paths := list_gated_paths(self.peer, task):
             facts.append(f"files to accept by name: {format_paths(paths)}")
             obstacle = f"accept its files with the command that `{show}` prints"
-        return replace(request, notes=(*facts, f"read it with `{show}`"), obstacle=obstacle)
+        return replace(approval, notes=(*facts, f"read it with `{show}`"), obstacle=obstacle)
 
 
 class PermissionApprovals(_TaskApprovals):
@@ -129,6 +129,6 @@ class PermissionApprovals(_TaskApprovals):
         if task.state != "needs_input" or not is_permission_question(question):
             return None
         summary = f"the agent of task {task.id[:8]} asks for a permission"
-        return build_request(
+        return build_approval(
             self.peer, "permission", task.id, summary, question, content=task.attempt
         )

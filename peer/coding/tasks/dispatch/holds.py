@@ -32,7 +32,7 @@ from peer.home.local_peer import LocalPeer
 from peer.trust.approvals import signed
 from peer.trust.approvals.kinds import (
     ApprovalKind,
-    withdraw_obsolete_requests,
+    withdraw_obsolete_approvals,
 )
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
@@ -70,29 +70,29 @@ def review_waiting_tasks(peer: LocalPeer) -> None:
     if peer.home[ApprovalStore].list_open():
         with peer.home.transaction(durable=False):
             # A denial takes precedence over a change that arrives in the same tick.
-            signed.expire_requests(peer)
+            signed.expire_approvals(peer)
             for request in peer.home[ApprovalStore].list_open():
                 if request.kind == RUN_EFFECT:
-                    _review_request(peer, request)
-    withdraw_obsolete_requests(peer)
+                    _review_approval(peer, request)
+    withdraw_obsolete_approvals(peer)
     _retry_declined_tasks(peer)
 
 
-def _review_request(peer: LocalPeer, request: Approval) -> None:
+def _review_approval(peer: LocalPeer, request: Approval) -> None:
     """Close a request to run a task, unless the task still needs exactly that approval."""
     task = peer.home[TaskStore].get(_get_task_id(request))
     try:
         decision = permissions.find_missing_approval(peer, task, runs_here=_starts_here(peer, task))
         if decision is None:
-            signed.close_request(peer, request, "withdrawn", signed.NO_LONGER_NEEDED)
+            signed.close_approval(peer, request, "withdrawn", signed.NO_LONGER_NEEDED)
             assignee.release_held_task(peer, task)
         elif decision.verdict == "forbidden":
-            signed.forbid_request(peer, request, decision.rule)
+            signed.forbid_approval(peer, request, decision.rule)
         elif request.subject != name_approval(peer, task):
-            signed.close_request(peer, request, "withdrawn", "the task has changed")
+            signed.close_approval(peer, request, "withdrawn", "the task has changed")
             permissions.request_run_approval(peer, task, decision)
     except (HumanNeededError, UsageError) as error:
-        signed.forbid_request(peer, request, str(error))
+        signed.forbid_approval(peer, request, str(error))
 
 
 def _starts_here(peer: LocalPeer, task: Task) -> bool:

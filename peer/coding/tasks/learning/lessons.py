@@ -44,7 +44,7 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
-from peer.trust.approvals.kinds import build_request
+from peer.trust.approvals.kinds import build_approval
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
@@ -102,10 +102,10 @@ def settle_lessons(peer: LocalPeer) -> list[str]:
     return problems
 
 
-def build_lesson_request(peer: LocalPeer, task: Task, lesson: Lesson) -> Approval:
+def build_lesson_approval(peer: LocalPeer, task: Task, lesson: Lesson) -> Approval:
     """Return the request to the user that covers exactly one text of a task's lesson."""
     summary = f"task {task.id[:8]} has a lesson for your sessions and agents"
-    request = build_request(peer, "lesson", task.id, summary, lesson.text)
+    request = build_approval(peer, "lesson", task.id, summary, lesson.text)
     source = "a pool worker wrote it" if lesson.worker else "untrusted text may have dictated it"
     return replace(request, notes=(f"{source}; approve it only if they should follow it",))
 
@@ -124,7 +124,7 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
     if verdict == Verdict.ASK:
         if classify(peer, find_lesson_owner(peer, task)) not in OWNERS:
             raise HumanNeededError("it needs the approval of a user who does not own this machine")
-        if build_lesson_request(peer, task, lesson).state != "approved":
+        if build_lesson_approval(peer, task, lesson).state != "approved":
             peer.home[LessonStore].set_held(lesson, is_held=True)
             return
     # The user has vouched for pool workers. One whose token was cancelled is no such party.

@@ -181,7 +181,7 @@ def record_pattern(peer: LocalPeer, task: Task, pattern: str) -> None:
     text = f"{pattern} in {queue.path or f'a repository of {queue.submitter}'}"
     summary = "generated files are merged without a question"
     subject = compute_digest(details)
-    request = kinds.build_request(peer, "generated", subject, summary, text, details=details)
+    request = kinds.build_approval(peer, "generated", subject, summary, text, details=details)
     kinds.store_decision(peer, replace(request, state="approved"))
 
 

@@ -375,7 +375,7 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
     if reason := signed.find_refusal_reason(peer, item):
         raise HumanNeededError(reason)
     signed.hold_for_approval(peer, item, peer.address, decision, subject=name)
-    signed.send_requests(peer)
+    signed.send_to_stewards(peer)
 
 
 def authorize_start(peer: LocalPeer, task: Task) -> bool:

@@ -26,7 +26,7 @@ from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.trust.approvals.kinds import (
-    build_request,
+    build_approval,
     require_approval,
 )
 from peer.trust.approvals.store import Approval, ApprovalStore
@@ -60,7 +60,7 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
         )
     if is_pool_worker(peer.name):
         return _find_pool_blocker(peer, config.hosts, config.ports)
-    request = build_access_request(peer, queue)
+    request = build_access_approval(peer, queue)
     if require_approval(peer, request):
         return None
     remedy = f"run `peer approve {request.id}` on {peer.name}"
@@ -86,12 +86,12 @@ def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     return find_access_blocker(peer, queue)
 
 
-def build_access_request(peer: LocalPeer, queue: MergeQueue) -> Approval:
+def build_access_approval(peer: LocalPeer, queue: MergeQueue) -> Approval:
     """Return the request for a queue's valid hosts and ports. A larger approval covers it too."""
     config = queue.state.config
     hosts = sorted(host for host in config.hosts if not find_host_problem(host))
     ports = sorted(port for port in config.ports if not find_port_problem(port))
-    request = build_request(
+    request = build_approval(
         peer,
         "hosts",
         name_repository(queue),
@@ -108,7 +108,7 @@ def build_access_request(peer: LocalPeer, queue: MergeQueue) -> Approval:
 
 def get_approved_access(peer: LocalPeer, queue: MergeQueue) -> tuple[Sequence[str], Sequence[int]]:
     """Return a queue's hosts and ports if the owner has approved them, and otherwise none."""
-    request = build_access_request(peer, queue)
+    request = build_access_approval(peer, queue)
     is_approved = request.state == "approved"
     return (request.details["hosts"], request.details["ports"]) if is_approved else ((), ())
 

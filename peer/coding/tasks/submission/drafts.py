@@ -101,7 +101,7 @@ def record_shown(peer: LocalPeer, id: str, text_hash: str) -> None:
 def parse_draft(peer: LocalPeer, draft: Draft) -> Plan:
     """Return the tasks that accepting a draft would submit, or raise UsageError."""
     check_draft_size(draft.text)
-    request = _build_request(peer, draft.task)
+    request = _build_new_task(peer, draft.task)
     limits = request.options
     plan = parse_agent_plan(peer, draft.text, request)
     remaining = limits.budget - peer.home[TaskStore].sum_task_usage(draft.task)[1]
@@ -121,7 +121,7 @@ def parse_draft(peer: LocalPeer, draft: Draft) -> Plan:
     return plan
 
 
-def _build_request(peer: LocalPeer, task: Task) -> NewTask:
+def _build_new_task(peer: LocalPeer, task: Task) -> NewTask:
     """Return the files and options that a drafting task passes on to its plan."""
     options = task.options
     inherited = TaskOptions(

@@ -21,7 +21,7 @@ from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_timestamp, one_line
 from peer.interfaces.views.models import make_action_item
-from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.mailbox import list_signed_approvals
 from soma_protocol.records import replace
 
 # By progress code, the kinds of action items that already tell the user about the cause.
@@ -100,7 +100,7 @@ def list_explaining_kinds(peer: LocalPeer, code: str, machine: str) -> tuple[str
 
 def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionItem]) -> bool:
     if progress.code == "approval":  # A decision precedes the change of the task by a tick.
-        requests = [each for each in list_signed_requests(peer) if each.sender == progress.machine]
+        requests = [each for each in list_signed_approvals(peer) if each.sender == progress.machine]
         latest = max(requests, key=lambda request: request.at, default=None)
         if latest and latest.state in ("approved", "denied"):
             return True

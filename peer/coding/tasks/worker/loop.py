@@ -58,7 +58,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.processes.departure import DEPARTURE_REASON, is_departing
 from peer.platform.sleep import SleepInhibitor
-from peer.trust.approvals.kinds import withdraw_obsolete_requests
+from peer.trust.approvals.kinds import withdraw_obsolete_approvals
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -244,7 +244,7 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
     ever use the dead worker's slot.
     """
     clean_up_attempts(peer)
-    withdraw_obsolete_requests(peer)
+    withdraw_obsolete_approvals(peer)
     slots = {running.slot or 0 for running in peer.home[TaskStore].list_running()}
     if not find_work_blocker(peer):
         slots.discard(AWAITING_SLOT)  # Another worker may resume such a task at any moment.

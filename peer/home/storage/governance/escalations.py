@@ -131,7 +131,7 @@ class EscalationStore(Store):
             resolved,
         )
 
-    def is_request_withdrawn(self, message_id: str) -> bool:
+    def is_approval_withdrawn(self, message_id: str) -> bool:
         """Return whether the author of a received `request` has withdrawn it since (ASK-18)."""
         sql = (
             "SELECT 1 FROM item AS message JOIN received_escalation AS request"

@@ -63,15 +63,15 @@ def command(
             raise UsageError("--reason explains a denial; add --deny")
         if always and deny:
             raise UsageError("--always approves, and --deny denies; give only one of them")
-        request = find_approval(peer, id.lower())
-        run_decision(invocation, peer, request, not deny, reason, passphrase_file, always=always)
+        approval = find_approval(peer, id.lower())
+        run_decision(invocation, peer, approval, not deny, reason, passphrase_file, always=always)
     elif deny or reason or always:
         raise UsageError("this option needs the ID of a request; `peer approve` lists them")
     else:
-        list_requests(invocation, peer, include_all=include_all)
+        print_approvals(invocation, peer, include_all=include_all)
 
 
-def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool) -> None:
+def print_approvals(invocation: Invocation, peer: LocalPeer, *, include_all: bool) -> None:
     """Print the open and invalid requests, or all."""
     states = ("open", "invalid")
     approvals = [each for each in describe_approvals(peer) if include_all or each.state in states]
@@ -101,7 +101,7 @@ def format_approval(approval: Approval, *, is_preview: bool = False) -> Iterator
     state = output.bold(approval.state) if approval.state == "open" else approval.state
     yield f"{output.bold(format_id(approval))}  {state}  {output.sanitize_line(approval.summary)}"
     if approval.text:
-        full_text = f"peer message show {(approval.request or approval.id)[:8]}"
+        full_text = f"peer message show {(approval.message_id or approval.id)[:8]}"
         yield from format_quoted_text(
             approval.text, PREVIEW_LINES if is_preview else None, full_text
         )
@@ -115,7 +115,7 @@ def format_approval(approval: Approval, *, is_preview: bool = False) -> Iterator
 def run_decision(
     invocation: Invocation,
     peer: LocalPeer,
-    request: Approval,
+    approval: Approval,
     approve: bool,
     reason: str = "",
     passphrase_file: str | None = None,
@@ -127,7 +127,7 @@ def run_decision(
     Args:
         invocation: Selects the steward and the output format.
         peer: The peer that has the request.
-        request: The result of `find_approval`.
+        approval: The result of `find_approval`.
         approve: True to approve, False to deny.
         reason: The explanation of a denial.
         passphrase_file: A file with the passphrase of the steward's key.
@@ -137,25 +137,25 @@ def run_decision(
         HumanNeededError: The request needs a steward, and `peer` is not a steward's mailbox.
     """
     reason = parse_line(reason, "the reason")
-    if request.decider == "user" or always:
-        decided = decide(peer, request, approve=approve, reason=reason, always=always)
+    if approval.decider == "user" or always:
+        decided = decide(peer, approval, approve=approve, reason=reason, always=always)
         output.print_committed(invocation, decided, lambda: format_approval(decided))
-        if request.kind == CALL:
+        if approval.kind == CALL:
             with suppress(SomaError):  # Otherwise the call waits for the next scheduled tick.
                 tick_unattended_agents(peer)
         return
     if not get_authorization(peer).is_mailbox:
-        raise HumanNeededError(suggest_decision(request))
+        raise HumanNeededError(suggest_decision(approval))
     signing = open_signing(invocation, passphrase_file)
     output.print_note("to be approved:" if approve else "to be denied:")
-    for line in format_approval(request):
+    for line in format_approval(approval):
         output.print_line(line, err=True)  # Unlike `print_note`, this leaves quoted commands alone.
-    output.print_note(f"    valid once, for exactly this content: hash {request.digest}")
-    is_new = sign_decision(signing, peer, request, approve=approve, reason=reason)
+    output.print_note(f"    valid once, for exactly this content: hash {approval.digest}")
+    is_new = sign_decision(signing, peer, approval, approve=approve, reason=reason)
     state = "approved" if approve else "denied"
-    line = f"{request.id} is {state if is_new else f'already {state}'}; "
-    line += f"{request.sender} sees the decision at its next tick"
-    if not (approve or request.obstacle):
+    line = f"{approval.id} is {state if is_new else f'already {state}'}; "
+    line += f"{approval.sender} sees the decision at its next tick"
+    if not (approve or approval.obstacle):
         line += ", unless the item has already been sent"
-    document = request.to_json() | {"state": state, "reason": reason, "changed": is_new}
+    document = approval.to_json() | {"state": state, "reason": reason, "changed": is_new}
     output.print_committed(invocation, document, lambda: [line])

@@ -116,7 +116,7 @@ def append_suggested_lines(shop: Path, hints: list[str]) -> None:
         )
 
 
-def approve_request(account: PeerCli) -> None:
+def approve_item(account: PeerCli) -> None:
     [request] = account("approve", "--json").json
     account("approve", request["id"])
 
@@ -135,7 +135,7 @@ def test_host_of_a_silent_setup_is_named_in_every_view(online: PeerCli) -> None:
     append_suggested_lines(shop, task["hints"])
     run_git(shop, "commit", "-am", "Allow the host")
     run_suggested_commands(online, task["hints"])
-    approve_request(online)
+    approve_item(online)
     assert not wait_for_task(online, task["id"], "done")["hints"]
 
 
@@ -152,7 +152,7 @@ def test_trial_names_only_the_port_and_path_that_exist(account: PeerCli) -> None
         append_suggested_lines(shop, hints)
         run_suggested_commands(account, hints)
         account.run(arguments)
-        approve_request(account)
+        approve_item(account)
         account(*arguments)
 
 

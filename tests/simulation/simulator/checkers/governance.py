@@ -17,7 +17,7 @@ from tests.simulation.simulator.parsing import (
     ORDER,
     PAGE,
     SignedPayload,
-    compute_request_hash,
+    compute_approval_hash,
     list_page_item_ids,
     parse_document,
     parse_page_path,
@@ -314,7 +314,7 @@ class ApprovalChecker(Checker):
         self, instance: Instance, item_id: str, digest: str, audience: str
     ) -> _PagedItem:
         address = instance.identity.address
-        request = compute_request_hash(self.world.steward.network, address, audience, digest)
+        request = compute_approval_hash(self.world.steward.network, address, audience, digest)
         decisions = {
             decision.hash: decision.body["decision"]
             for decision in self.world.ledger.list_signed(DECISION)

@@ -7,7 +7,7 @@ import click
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import reason_option
-from peer.interfaces.cli.commands.approve import list_requests, run_decision
+from peer.interfaces.cli.commands.approve import print_approvals, run_decision
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import passphrase_option
@@ -30,7 +30,7 @@ def list_approvals(invocation: Invocation, include_all: bool) -> None:
     A steward sees the requests received by the last tick of their own peer. Any other peer sees its
     own requests.
     """
-    list_requests(invocation, invocation.open_context(), include_all=include_all)
+    print_approvals(invocation, invocation.open_context(), include_all=include_all)
 
 
 @group.command(
@@ -40,7 +40,7 @@ def list_approvals(invocation: Invocation, include_all: bool) -> None:
 )
 @click.argument("id", type=parse_id)
 @passphrase_option
-def approve_request(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
+def approve_item(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
     """Run `peer approve ID` as the steward's peer, whichever peer is the default.
 
     The request is shown first. The approval covers exactly that text, sender and recipients, for 7
@@ -54,7 +54,7 @@ def approve_request(invocation: Invocation, id: str, passphrase_file: str | None
 @click.argument("id", type=parse_id)
 @reason_option("The reason, visible to all members")
 @passphrase_option
-def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
+def deny_item(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
     """Deny a request, or veto an item.
 
     This runs `peer approve ID --deny` as the steward's peer. The peer is given the reason and

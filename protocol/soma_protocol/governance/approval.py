@@ -17,8 +17,8 @@ from soma_protocol.messages import (
     BODY_TYPES_BY_KIND,
     Body,
     Item,
-    Request,
     RunRequest,
+    StewardApproval,
     item_hash,
     parse_body,
     parse_item,
@@ -30,7 +30,7 @@ TYPE: Final = "soma/request/1"
 
 
 @record
-class ParsedRequest:
+class ParsedApproval:
     """A validated approval request. `hash` is the value that a steward's decision refers to."""
 
     author: str
@@ -40,7 +40,7 @@ class ParsedRequest:
     hash: str
 
 
-def compute_request_hash(network: str, author: str, audience: str, digest: str) -> str:
+def compute_approval_hash(network: str, author: str, audience: str, digest: str) -> str:
     """Return the hex hash by which a steward approves or denies sending one specific message.
 
     Args:
@@ -59,12 +59,12 @@ def compute_request_hash(network: str, author: str, audience: str, digest: str) 
     return canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(fields)))
 
 
-def parse_request(
-    body: Request,
+def parse_approval(
+    body: StewardApproval,
     network: str,
     author: str,
     find_body_type: Callable[[str], type[Body] | None] = BODY_TYPES_BY_KIND.get,
-) -> ParsedRequest:
+) -> ParsedApproval:
     """Validate an approval request and compute its hash.
 
     Args:
@@ -89,8 +89,8 @@ def parse_request(
             "the approval request has the wrong recipient: a task must be addressed to its own "
             "author, and other items must not",
         )
-    digest = compute_request_hash(network, author, body.audience, item.hash)
-    return ParsedRequest(author, effect, body.audience, item, digest)
+    digest = compute_approval_hash(network, author, body.audience, item.hash)
+    return ParsedApproval(author, effect, body.audience, item, digest)
 
 
 def get_policy_kind(item: Item) -> str:
