@@ -30,7 +30,7 @@ from peer.agents.snapshots.changes import (
     load_changes,
 )
 from peer.agents.turns.causes import describe_cause
-from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
+from peer.agents.turns.states import UNFINISHED_INPUT_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.omissions import list_omissions
 from peer.bus.delivery.spending import list_remote_usage
@@ -415,7 +415,7 @@ def list_waiting_work(agent: LocalPeer) -> list[Row]:
             "state": "running" if running and cause.turn_id == running.id else cause.state,
             "since": format_timestamp(cause.added_at),
         }
-        for cause in agent.home[TurnStore].list_causes(*UNFINISHED_REQUEST_STATES)
+        for cause in agent.home[TurnStore].list_causes(*UNFINISHED_INPUT_STATES)
     ]
 
 

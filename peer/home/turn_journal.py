@@ -21,11 +21,15 @@ class SendAction(NamedTuple):
         earlier_ids: The ids of the same items of an earlier turn, which are not to be sent again.
         record: Adds the items with some ids to the journal, and passes the ids to the function in
             its first argument. It requires their transaction.
+        bodies: Their bodies, in which each question names the turn's request and its goal.
+        priority: The priority of that request if they are questions, or else None.
     """
 
     question: StoredMessage | None
     earlier_ids: list[str]
     record: Callable[[Callable[[Sequence[str]], None] | None, Sequence[str]], None]
+    bodies: Sequence[Body]
+    priority: int | None
 
 
 PeerT_contra = TypeVar(

@@ -138,7 +138,7 @@ def send_to_agent(
         name: The agent's name.
         text: The message.
         attachments: Its files.
-        reply_to: The start of the id of the message to reply to, if not the latest one.
+        reply_to: The start of the id of the message to reply to, whose request it then joins.
         may_answer: False leaves an open question open, as for a text that someone else wrote.
         in_transaction: Called in the transaction that stores the message.
 
@@ -166,7 +166,7 @@ def send_to_agent(
         host,
         [name],
         [body],
-        re=parent.id if parent else None,
+        re=parent.id if parent and (reply_to or is_answer) else None,  # REQUEST-3.
         thread=parent.thread if parent else None,
         files=attachments,
         in_transaction=commit,

@@ -86,6 +86,8 @@ class Question:
         known_answer: The id of an item that the author has already found as a possible answer.
         squad: The only squad whose members it is for, or None for all peers.
         is_chat: Whether it continues a chat, so that it may steer a running turn (CAUSE-30).
+        goal: The id of the charter's goal that it serves.
+        parent: The id of the author's request for which it is asked.
     """
 
     kind: ClassVar[str] = "question"
@@ -97,6 +99,8 @@ class Question:
     known_answer: ItemId | None = None
     squad: Word | None = None
     is_chat: bool | None = None
+    goal: Word | None = None
+    parent: ItemId | None = None
 
 
 @record(kw_only=True)
@@ -459,15 +463,20 @@ class Handover:
     needs_folder: bool = False
 
 
-ControlAction = Literal["pause", "resume", "cancel"]
+ControlAction = Literal["pause", "resume", "cancel", "retry"]
 
 
 @record(kw_only=True)
 class Control:
-    """The body of a user's request that their agent pause, resume, or cancel its turn."""
+    """The body of an order that an agent pause or resume, or cancel or retry a request.
+
+    Attributes:
+        request: The id of that request. Without it, `cancel` means the request of the latest turn.
+    """
 
     kind: ClassVar[str] = "control"
     action: ControlAction
+    request: ItemId | None = None
 
 
 @record(kw_only=True)

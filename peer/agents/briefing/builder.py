@@ -146,6 +146,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         ),
         omitted={name: count for name, count in omitted.items() if count},
         sections=sections,
+        request=turn.request_id,
     )
     return add_memories(peer, briefing, subjects)
 

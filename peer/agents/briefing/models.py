@@ -282,6 +282,7 @@ class TurnBriefing(JsonModel):
         agent: The agent's name.
         role: Its role.
         now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
+        request: The id of the request that it serves.
         causes: The reasons for the turn.
         messages: The new messages: any question, then the others, oldest first. In a continuation,
             these are the answers.
@@ -329,6 +330,7 @@ class TurnBriefing(JsonModel):
     budget: TurnBudget
     omitted: dict[str, int]
     sections: dict[str, Any]
+    request: str = ""
 
     @property
     def is_restricted(self) -> bool:

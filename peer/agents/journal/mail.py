@@ -14,13 +14,15 @@ from functools import partial
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
-from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.turns.store import Request, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.turn_journal import SendAction, TurnJournal
 from soma_protocol import wire
-from soma_protocol.messages import Answer, Attachment, Body, Note
+from soma_protocol.messages import Answer, Attachment, Body, Note, Question
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
 
 # The routing of a question fills these in, and may decide differently in a repeated turn.
 _DERIVED_FIELDS = ("preferred_peers", "known_answer")
@@ -62,7 +64,13 @@ class _Journal(TurnJournal[LocalPeer]):
 
         entry = replay_action(peer, turn, ITEM, arguments, partial(_has_sent_files, peer, files))
         earlier_ids = (entry.result or "").split() if entry else []
-        return SendAction(question if is_reply else None, earlier_ids, record)
+        request = peer.home[TurnStore].find_request(turn.request_id)
+        priority = None
+        if request is not None and any(isinstance(body, Question) for body in bodies):
+            is_public = ALL in addresses or any("@" in peer.short_name(to) for to in addresses)
+            bodies = bodies if is_public else [_name_parent(body, request) for body in bodies]
+            priority = request.priority
+        return SendAction(question if is_reply else None, earlier_ids, record, bodies, priority)
 
     def was_sent_by_earlier_turn(self, peer: LocalPeer, item_id: str) -> bool:
         turn = find_calling_turn(peer)
@@ -70,6 +78,12 @@ class _Journal(TurnJournal[LocalPeer]):
             entry.turn_id != turn.id and item_id in (entry.result or "").split()
             for entry in peer.home[JournalStore].list_entries(turn.journal_id)
         )
+
+
+def _name_parent(body: Body, request: Request) -> Body:
+    if not isinstance(body, Question):
+        return body
+    return replace(body, parent=request.id, goal=body.goal or request.goal or None)
 
 
 def describe_send(

@@ -93,7 +93,7 @@ def record_action(
         UsageError: The turn has ended in the meantime, so the action must not take effect.
     """
     running = peer.home[TurnStore].get_running_turn()
-    if running is None or running.id != turn.id:
+    if running is None or running.id != turn.id or peer.home[TurnStore].is_cancelled(turn.id):
         raise UsageError("the turn has ended, so nothing more can be done in it")
     digest = hash_arguments(kind, arguments)
     peer.home[JournalStore].add_entry(turn.id, kind, digest=digest, text=text, result=result)

@@ -1,7 +1,7 @@
 """Add the owner's chat messages to a running turn (CAUSE-30, CAUSE-31).
 
 A message is *offered* to the engine while it stays an ordinary pending cause. Only when the engine
-reports that its model gets the text does the message become a request of the turn. One that comes
+reports that its model gets the text does the message become an input of the turn. One that comes
 too late therefore has the next turn, and nothing has to be undone after a crash.
 """
 
@@ -19,6 +19,7 @@ from peer.agents.final_text import find_reader, is_silent
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.turns import causes
+from peer.agents.turns.requests import move_input
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.bus.mail.sender import load_readable_head
@@ -46,7 +47,7 @@ def is_steerable(agent: LocalPeer, turn: TurnRecord, folder: str) -> bool:
     if os.path.exists(os.path.join(folder, _CLOSED_FILE)):
         return False
     # The final text may repeat the owner's words, so nobody else may be waiting for it.
-    reader = find_reader(agent, _list_requests(agent, turn))
+    reader = find_reader(agent, _list_inputs(agent, turn))
     if reader is None:
         return False
     if reader.request is None:
@@ -58,7 +59,7 @@ def _count_free_places(agent: LocalPeer, turn: TurnRecord) -> int:
     return limits.steered_ids_max - len(agent.home[JournalStore].list_steered(turn.journal_id))
 
 
-def _list_requests(agent: LocalPeer, turn: TurnRecord) -> list[Cause]:
+def _list_inputs(agent: LocalPeer, turn: TurnRecord) -> list[Cause]:
     pending = agent.home[TurnStore].list_causes("pending")
     return [cause for cause in pending if cause.turn_id == turn.id]
 
@@ -97,7 +98,7 @@ class Steering:
     """The chat messages of one running turn, across its engines and their processes.
 
     Attributes:
-        accepted: The texts of those that have become its requests.
+        accepted: The texts of those that have become its inputs.
     """
 
     def __init__(self, agent: LocalPeer, folder: str, inputs: str) -> None:
@@ -132,6 +133,8 @@ class Steering:
         turn = agent.home[TurnStore].get_running_turn() if waiting else None
         if turn is None or not is_steerable(agent, turn, self._folder):
             return ""
+        # A reply to another request has a turn of its own.
+        waiting = [each for each in waiting if each.request_id in (each.subject, turn.request_id)]
         waiting = waiting[: max(_count_free_places(agent, turn) - len(self._offered), 0)]
         try:
             messages = load_messages(agent, waiting, self._inputs)
@@ -147,7 +150,7 @@ class Steering:
         ids = [message_id for message_id in self._offered if message_id in echo]
         for message_id in ids:
             with self._agent.home.transaction():
-                _add_request(self._agent, message_id)
+                _add_input(self._agent, message_id)
             self.accepted.append(self._offered.pop(message_id))
         return bool(ids)
 
@@ -157,14 +160,14 @@ class Steering:
         return "\n\n".join(dict.fromkeys(text for text in answers if not is_silent(text)))
 
 
-def _add_request(agent: LocalPeer, message_id: str) -> None:
+def _add_input(agent: LocalPeer, message_id: str) -> None:
     store = agent.home[TurnStore]
     turn = store.get_running_turn()
     cause = store.find_cause("message", message_id)
     if turn is None or cause is None or cause.state != "pending" or store.is_cancelled(turn.id):
         return
-    for request in (*_list_requests(agent, turn), cause):
-        joined = request._replace(turn_id=turn.id, journal_id=turn.journal_id, is_isolated=False)
+    for given in (*_list_inputs(agent, turn), move_input(agent, cause, turn.request_id)):
+        joined = given._replace(turn_id=turn.id, journal_id=turn.journal_id, is_isolated=False)
         apply_event(agent, joined, "begin")
     row = causes.describe_cause(agent, cause)
     store.update_turn(turn.id, causes=canonical.encode([*json.loads(turn.causes), row]).decode())

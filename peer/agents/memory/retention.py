@@ -11,7 +11,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.journal.store import JournalStore
 from peer.agents.memory.store import MemoryStore
 from peer.agents.turns.causes import MESSAGE_KINDS
-from peer.agents.turns.store import TurnStore
+from peer.agents.turns.store import OPEN_REQUEST_IDS, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.erasures import strip_content
@@ -22,7 +22,8 @@ QUESTION_NODE_DAYS = 14
 _OPEN_CAUSES = "FROM turn_cause WHERE turn_cause.state NOT IN ('handled', 'dropped')"
 _IS_NEEDED = (
     f"item.id IN (SELECT subject {_OPEN_CAUSES} UNION SELECT subject FROM turn_cause"
-    f" WHERE journal_id IN (SELECT journal_id {_OPEN_CAUSES}))"
+    f" WHERE journal_id IN (SELECT journal_id {_OPEN_CAUSES})"
+    f" OR request_id IN ({OPEN_REQUEST_IDS}))"
 )
 _IS_MAIL = f"item.kind IN {MESSAGE_KINDS}"
 # An untrusted peer's mail has no cause, and is deleted as in any other home.

@@ -46,6 +46,7 @@ TABLES = {
     ),
     "attachment": Table("item"),
     "erased_item": Table("hash"),
+    "request": Table("id", has_row_id=True),
     "turn": Table("id"),
     "turn_cause": Table("row_id"),
     "journal_entry": Table("id"),

@@ -6,7 +6,7 @@ single time. Each *run* is a cause of the kind `routine`, and is either a *slot*
 *event*: the output of a condition, new files in a folder, or the owner's `peer agent run`.
 
     store       The records and the queries of routines and runs.
-    runs        Store runs as causes, replace old slots, and give an event to its turn.
+    runs        Store runs as causes, skip slots that would pile up, and give an event to its turn.
     folders     List a watched folder.
     watches     Let the service notice changes in such folders.
     slots       Follow the configuration, and compute the slots.

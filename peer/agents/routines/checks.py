@@ -41,9 +41,8 @@ def may_check(peer: LocalPeer) -> bool:
 
 def is_poll_due(peer: LocalPeer, routine: StoredRoutine) -> bool:
     """Return whether a condition must run. Before its last event is served, it could repeat it."""
-    return bool(routine.poll_at) and not any(
-        open_run.cause.state in ("pending", "waiting")
-        for open_run in list_open_runs(peer, routine.name)
+    return bool(routine.poll_at) and all(
+        open_run.cause.state != "pending" for open_run in list_open_runs(peer, routine.name)
     )
 
 

@@ -6,10 +6,12 @@ Each change is an entry of the journal, so a repeated turn does not make it agai
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
 from itertools import chain, count
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
+from peer.agents.journal.store import JournalStore
 from peer.agents.routines import runs
 from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.status import RoutineStatus, describe_routine, format_local_time
@@ -84,7 +86,9 @@ def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = ""
 
 
 def set_follow_up(peer: LocalPeer, turn: TurnRecord, summary: str, delay_ms: int) -> None:
-    """Set the one reminder that a turn and its repeats have. Requires a transaction.
+    """Set a reminder of a turn's summary. Requires a transaction.
+
+    The repeat of a failed turn replaces that turn's follow-ups, in their order.
 
     Raises:
         UsageError: The agent has too many reminders.
@@ -95,6 +99,9 @@ def set_follow_up(peer: LocalPeer, turn: TurnRecord, summary: str, delay_ms: int
             break
         first_id = earlier.id
     name = f"follow-up-{first_id}"
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
+    taken = {entry.result for entry in entries if entry.last_turn_id == turn.id}
+    name = next(each for each in _number_names(name) if each not in taken)
     arguments = [name, delay_ms]
     if replay_action(peer, turn, _KIND, arguments) is None:
         text = f"Follow up on turn {turn.id}: {summary}"
@@ -115,9 +122,12 @@ def _get_calling_turn(peer: LocalPeer) -> TurnRecord:
     return turn
 
 
+def _number_names(stem: str) -> Iterator[str]:
+    return chain([stem], (f"{stem}-{number}" for number in count(2)))
+
+
 def _choose_name(peer: LocalPeer, stem: str) -> str:
-    names = chain([stem], (f"{stem}-{number}" for number in count(2)))
-    return next(name for name in names if peer.home[RoutineStore].find(name) is None)
+    return next(name for name in _number_names(stem) if peer.home[RoutineStore].find(name) is None)
 
 
 def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
@@ -139,7 +149,7 @@ def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
 def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
     delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
     depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
-    routine = _make_own_routine(peer, routine)._replace(depth=depth)
+    routine = _make_own_routine(peer, routine)._replace(depth=depth, request_id=turn.request_id)
     peer.home[RoutineStore].save(routine)
     return routine
 
@@ -218,7 +228,7 @@ def remove_routine(peer: LocalPeer, name: str) -> None:
                 remedy,
             )
         store.delete(name)
-        runs.replace_old_slots(peer, {routine.name: routine for routine in store.list_all()})
+        runs.update_open_slots(peer, {routine.name: routine for routine in store.list_all()})
 
 
 def parse_time_ms(peer: LocalPeer, text: str) -> tuple[int, int]:

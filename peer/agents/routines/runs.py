@@ -1,16 +1,17 @@
-"""Store the runs of routines as causes, and let a new slot replace an old one (ROUTINE-2)."""
+"""Store the runs of routines as causes, and skip the slots that would pile up (ROUTINE-2)."""
 
 from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Sequence
 from itertools import count
 from typing import NamedTuple
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine, Trigger
-from peer.agents.turns.outcomes import list_outcomes
+from peer.agents.turns.cancellation import cancel_request, drop_outcomes
 from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.home.local_peer import LocalPeer
@@ -19,6 +20,8 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 
 _RUN_DAYS = 90  # A finished run only keeps its slot from running again. Its turn is the history.
+MAX_WAITING_RUNS = 10  # Of one routine, before its slots are skipped.
+_SKIP_NOTICE_MS = 7 * DAY_MS  # The owner hears of a skipped slot again after this time without one.
 MAX_EVENT_BYTES = 1_000_000
 MAX_TEXT_BYTES = 32_000
 _DATA_FILE = "event"
@@ -44,20 +47,58 @@ def list_open_runs(peer: LocalPeer, name: str | None = None) -> list[OpenRun]:
     runs = {run.subject: run for run in peer.home[RoutineStore].list_open_runs()}
     turn = peer.home[TurnStore].get_running_turn()
     return [
-        OpenRun(run, cause, cause.is_in_progress or bool(turn and cause.turn_id == turn.id))
+        OpenRun(run, cause, _is_active(cause, turn.id if turn else 0))
         for cause in unfinished
         if (run := runs.get(cause.subject)) and name in (None, run.routine)
     ]
 
 
-def add_slot(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> None:
-    """Store a slot that has come. Requires a transaction."""
-    for run, cause, _ in list_open_runs(peer, routine.name):
-        if run.trigger == "slot" and cause.state == "pending" and cause.journal_id is None:
-            # The new slot takes the missed one's place in the queue.
-            peer.home[RoutineStore].save_run(run._replace(due_at=slot_ms))
-            return
-    _add_run(peer, routine, RoutineRun("", routine.name, routine.set_by, "slot", slot_ms))
+def _is_active(cause: Cause, running_id: int) -> bool:
+    is_begun = cause.is_served or cause.turn_id == running_id
+    return cause.state == "waiting" or (cause.state == "pending" and bool(is_begun))
+
+
+def add_slot(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> StoredRoutine:
+    """Store a slot that has come, or skip it, and return its routine. Requires a transaction."""
+    open_runs = list_open_runs(peer, routine.name)
+    if reason := explain_skip(open_runs):
+        return _record_skip(peer, routine, reason)
+    for run, cause, _ in open_runs:
+        if run.trigger == "slot" and cause.state in ("failed", "held"):
+            _cancel_run(peer, cause)
+    run = RoutineRun(f"{routine.name}/{slot_ms}", routine.name, routine.set_by, "slot", slot_ms)
+    _add_run(peer, routine, run)
+    return routine
+
+
+def explain_skip(open_runs: Sequence[OpenRun]) -> str:
+    """Return why the next slot of a routine with these runs would be skipped, or ""."""
+    states = [open_run.cause.state for open_run in open_runs]
+    if "pending" in states:
+        return "its last run has not ended"
+    return "ten of its runs are waiting" if states.count("waiting") >= MAX_WAITING_RUNS else ""
+
+
+def _record_skip(peer: LocalPeer, routine: StoredRoutine, reason: str) -> StoredRoutine:
+    now_ms = peer.clock.wall_ms()
+    is_known = routine.skipped_at and now_ms - routine.skipped_at < _SKIP_NOTICE_MS
+    if not (is_known or routine.set_by == "default"):
+        notice = (
+            f"{peer.name} has skipped a run of its routine {routine.name}, because {reason}. It "
+            f"skips further ones while that lasts; see `peer request list {peer.name}`."
+        )
+        routine = routine._replace(notice="\n".join(filter(None, [routine.notice, notice])))
+    return routine._replace(skipped_at=now_ms)
+
+
+def _cancel_run(peer: LocalPeer, cause: Cause) -> None:
+    """Cancel the request of a routine's run. A reminder's run is only one input of its request."""
+    request = peer.home[TurnStore].find_request(cause.request_id)
+    if request is not None and request.routine == cause.routine:
+        cancel_request(peer, request)
+    else:
+        apply_event(peer, cause, "drop")
+        drop_outcomes(peer, cause.journal_id or 0)
 
 
 def add_event(
@@ -65,25 +106,25 @@ def add_event(
 ) -> str:
     """Store an event, and return the subject of its cause. Requires a transaction."""
     now_ms = peer.clock.wall_ms()
-    run = RoutineRun("", routine.name, routine.set_by, trigger, now_ms, data, folder)
-    return _add_run(peer, routine, run)
-
-
-def _add_run(peer: LocalPeer, routine: StoredRoutine, run: RoutineRun) -> str:
-    home = peer.home
-    now_ms = peer.clock.wall_ms()
-    subjects = (f"{routine.name}/{number}" for number in count(now_ms))
     subject = next(
         candidate
-        for candidate in subjects
-        if home[TurnStore].find_cause("routine", candidate) is None
+        for candidate in (f"{routine.name}/event-{number}" for number in count(now_ms))
+        if peer.home[TurnStore].find_cause("routine", candidate) is None
     )
-    home[RoutineStore].prune_runs(now_ms - _RUN_DAYS * DAY_MS)
-    home[RoutineStore].save_run(run._replace(subject=subject))
-    reports_to_owner = run.trigger != "slot" or not is_idle_heartbeat(peer, routine)
-    cause = Cause("routine", subject, "pending", now_ms, routine.text, routine.depth)
-    activate_cause(peer, cause._replace(reports_to_owner=reports_to_owner))
+    run = RoutineRun(subject, routine.name, routine.set_by, trigger, now_ms, data, folder)
+    _add_run(peer, routine, run)
     return subject
+
+
+def _add_run(peer: LocalPeer, routine: StoredRoutine, run: RoutineRun) -> None:
+    now_ms = peer.clock.wall_ms()
+    peer.home[RoutineStore].prune_runs(now_ms - _RUN_DAYS * DAY_MS)
+    peer.home[RoutineStore].save_run(run)
+    reports_to_owner = run.trigger != "slot" or not is_idle_heartbeat(peer, routine)
+    cause = Cause("routine", run.subject, "pending", now_ms, routine.text, routine.depth)
+    activate_cause(
+        peer, cause._replace(reports_to_owner=reports_to_owner, request_id=routine.request_id)
+    )
 
 
 def is_idle_heartbeat(peer: LocalPeer, routine: StoredRoutine) -> bool:
@@ -124,41 +165,21 @@ def get_routine(peer: LocalPeer, name: str) -> StoredRoutine:
     return routines[name]
 
 
-def replace_old_slots(peer: LocalPeer, routines: dict[str, StoredRoutine]) -> None:
-    """End each slot that has a successor or whose schedule is gone, unless it is active.
+def update_open_slots(peer: LocalPeer, routines: dict[str, StoredRoutine]) -> None:
+    """Give each slot that is not active its routine's text, or end it if its schedule is gone.
 
     Args:
         peer: The agent. A transaction is required.
         routines: Its routines, by name.
     """
-    previous: dict[str, Cause] = {}
-    for run, stored, is_active in list_open_runs(peer):
+    for run, cause, is_active in list_open_runs(peer):
         if run.trigger != "slot" or is_active:
             continue
         routine = routines.get(run.routine)
         if routine is None or not (routine.every or routine.is_reminder):
-            _end_slot(peer, stored, is_inherited=False)
-            continue
-        cause = stored._replace(text=routine.text)
-        if old := previous.get(run.routine):
-            _end_slot(peer, old, is_inherited=cause.journal_id is None)
-            # Otherwise a routine with frequent slots could fail forever without being set aside.
-            failures = old.failures if old.state == "pending" else 0
-            cause = cause._replace(
-                journal_id=cause.journal_id or old.journal_id,
-                failures=max(cause.failures, failures),
-            )
-        if cause != stored:
-            peer.home[TurnStore].save_cause(cause)
-        previous[run.routine] = cause
-
-
-def _end_slot(peer: LocalPeer, cause: Cause, *, is_inherited: bool) -> None:
-    apply_event(peer, cause, "replace")
-    # A successor replays the questions of a failed first attempt, so it needs their answers.
-    if cause.journal_id and (cause.is_served or not is_inherited):
-        for outcome in list_outcomes(peer, cause.journal_id):
-            apply_event(peer, outcome, "drop")
+            _cancel_run(peer, cause)
+        elif cause.text != routine.text:
+            peer.home[TurnStore].save_cause(cause._replace(text=routine.text))
 
 
 def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str) -> tuple[str, list[str]]:

@@ -98,7 +98,7 @@ def _get_schedule(routine: StoredRoutine) -> Schedule:
 
 
 def collect_runs(peer: LocalPeer) -> None:
-    """Store the slots that have come, and drop what has been replaced. Requires a transaction."""
+    """Store the slots that have come, and drop what is obsolete. Requires a transaction."""
     store = peer.home[RoutineStore]
     now_ms = peer.clock.wall_ms()
     sync_routines(peer.home, peer.settings.schedule.zone, now_ms)
@@ -110,7 +110,7 @@ def collect_runs(peer: LocalPeer) -> None:
             store.save(routine)
         if routine.is_reminder and not (routine.next_at or runs.list_open_runs(peer, routine.name)):
             store.delete(routine.name)
-    runs.replace_old_slots(peer, {routine.name: routine for routine in store.list_all()})
+    runs.update_open_slots(peer, {routine.name: routine for routine in store.list_all()})
     for folder in store.release_events(now_ms - EVENT_RETENTION_MS):
         delete_tree(os.path.join(peer.folder or "", folder))
 
@@ -133,15 +133,14 @@ def _take_slot(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
     """Store the last slot that has passed, and return the routine with its next one."""
     now_ms = peer.clock.wall_ms()
     if routine.is_reminder:
-        runs.add_slot(peer, routine, routine.next_at)
-        return routine._replace(next_at=0)
+        return runs.add_slot(peer, routine, routine.next_at)._replace(next_at=0)
     slot_ms = _find_last_slot_ms(_get_schedule(routine), routine.next_at, now_ms)
     if peer.home[RoutineStore].has_slot(routine.name, slot_ms):
         slot_ms = routine.next_at  # The later one has run while the clock was ahead.
     if routine.when:
         routine = routine._replace(poll_at=routine.poll_at or slot_ms)
     elif find_run_ms(peer, routine, slot_ms) == slot_ms:
-        runs.add_slot(peer, routine, slot_ms)
+        routine = runs.add_slot(peer, routine, slot_ms)
     return schedule_after(peer.home, routine, now_ms)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from peer.agents.routines.runs import OpenRun, is_idle_heartbeat, list_open_runs
+from peer.agents.routines.runs import OpenRun, explain_skip, is_idle_heartbeat, list_open_runs
 from peer.agents.routines.slots import find_run_ms
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle
@@ -67,7 +67,7 @@ def describe_routine(agent: LocalPeer, routine: StoredRoutine) -> RoutineStatus:
     elif next_ms or open_runs or routine.watch:
         problem = find_agent_problem(agent) or _find_own_problem(routine, open_runs)
         if any(open_run.cause.state in ("failed", "held") for open_run in open_runs):
-            problem = problem or f"{_SET_ASIDE}; retry it with `peer agent resume {agent.name}`"
+            problem = problem or f"{_SET_ASIDE}; see `peer request list {agent.name}`"
         problem = problem or _find_scheduler_problem(agent, routine)
     return RoutineStatus(
         name=routine.name,
@@ -96,11 +96,9 @@ def _find_own_problem(routine: StoredRoutine, open_runs: Sequence[OpenRun]) -> s
         return f"its condition fails: {routine.condition_error}"
     if routine.folder_error:
         return routine.folder_error
-    is_due = routine.poll_at or any(
-        open_run.cause.state == "pending" and not open_run.is_active for open_run in open_runs
-    )
-    if is_due and any(open_run.is_active for open_run in open_runs):
-        return "it is due, but its last run has not ended"
+    waiting = [open_run for open_run in open_runs if open_run.cause.state == "waiting"]
+    if routine.every and not routine.when and (reason := explain_skip(waiting)):
+        return f"its slots are skipped, because {reason}"
     return ""
 
 

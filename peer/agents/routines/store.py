@@ -35,6 +35,8 @@ class StoredRoutine(NamedTuple):
         folder_error: The reason why that folder, or a file in it, cannot be read.
         is_failure_reported: Whether the owner has been told of the present failures.
         notice: A message for the owner that has yet to be sent.
+        request_id: For a reminder, the request that has set it.
+        skipped_at: The time at which a slot was last skipped, or 0.
     """
 
     name: str
@@ -58,6 +60,8 @@ class StoredRoutine(NamedTuple):
     folder_error: str = ""
     is_failure_reported: bool = False
     notice: str = ""
+    request_id: str = ""
+    skipped_at: int = 0
 
     @property
     def is_reminder(self) -> bool:
@@ -174,6 +178,16 @@ class RoutineStore(Store):
         """Return whether a slot of a routine has been a cause."""
         sql = "SELECT 1 FROM routine_run WHERE routine = ? AND due_at = ? AND \"trigger\" = 'slot'"
         return self._db.read_one(sql, name, slot_ms) is not None
+
+    def find_previous_slot(self, subject: str) -> str:
+        """Return the subject of the slot before a slot of the same routine, or ""."""
+        row = self._db.read_one(
+            "SELECT earlier.subject FROM routine_run AS run JOIN routine_run AS earlier"
+            ' USING (routine, "trigger") WHERE run.subject = ? AND "trigger" = \'slot\''
+            " AND earlier.due_at < run.due_at ORDER BY earlier.due_at DESC LIMIT 1",
+            subject,
+        )
+        return "" if row is None else str(row[0])
 
     def get_last_run_ms(self, name: str) -> int:
         """Return the start of a routine's latest turn, or 0."""

@@ -26,7 +26,8 @@ from peer.agents.routines.status import summarize_problems
 from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
-from peer.agents.turns.store import LINKED, TurnRecord, TurnResult, TurnStore
+from peer.agents.turns.outcomes import list_unreported_waits
+from peer.agents.turns.store import CANCELLING, LINKED, TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
 from peer.engines.environment import start_user_process
 from peer.home import lock
@@ -111,6 +112,7 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.runner.lifecycle import report_stopped_requests
 
         report_stopped_requests(peer)
+    _follow_requests(peer)
     if get_authorization(peer).may_act and peer.home[RoutineStore].has_notice():
         from peer.agents.routines.approvals import send_notices
 
@@ -124,6 +126,19 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.workspace.proposals import update_proposals
 
         update_proposals(peer)
+
+
+def _follow_requests(peer: LocalPeer) -> None:
+    """Confirm the cancellations that are complete, and report the long waits."""
+    if any(cause.kind == CANCELLING for cause in peer.home[TurnStore].list_causes("awaited")):
+        from peer.agents.runner.control import settle_cancellations
+
+        with peer.home.transaction():
+            settle_cancellations(peer)
+    if get_authorization(peer).may_act and list_unreported_waits(peer):
+        from peer.agents.runner.lifecycle import report_long_waits
+
+        report_long_waits(peer)
 
 
 def describe_agent(peer: LocalPeer) -> AgentStatus:

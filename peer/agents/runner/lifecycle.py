@@ -1,32 +1,38 @@
-"""Begin, end and cancel turns, and apply the results to their causes.
+"""Begin and end turns, and apply the results to their causes.
 
-- A turn serves one question, one routine or one batch of notes, the oldest first (CAUSE-2).
-- A success handles its requests, or lets them wait for the outcomes of what it has asked. It
+- A turn serves one question, one routine or one batch of a sender's notes (CAUSE-2).
+- A success handles its inputs, or lets them wait for the outcomes of what it has asked. It
   commits together with the message that carries its final text.
-- A failure repeats the requests one at a time, and sets one aside after `MAX_FAILURES` (CAUSE-3).
+- A failure repeats the inputs one at a time, and sets one aside after `MAX_FAILURES` (CAUSE-3).
   A turn that is stopped, or whose runner is unavailable, uses up no retry.
 - A restricted turn comes last, and ends its cause whatever its result (CAUSE-142).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 
 from peer.agents.final_text import (
     extract_linked_answer,
+    find_owner,
     find_reader,
     remove_own_ids,
     send_final_text,
     send_notice,
     settle_other_questions,
 )
-from peer.agents.journal.store import CANCELLATION, ITEM, JournalStore
+from peer.agents.journal.store import ITEM, JournalStore
 from peer.agents.routines.reminders import set_follow_up
+from peer.agents.routines.store import RoutineStore
 from peer.agents.turns import causes, linked, outcomes
+from peer.agents.turns.cancellation import drop_outcomes
 from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_causes
-from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.agents.turns.store import CANCELLED, LINKED, Cause, TurnRecord, TurnResult, TurnStore
-from peer.agents.turns.succession import find_origin_ms
+from peer.agents.turns.requests import move_input, open_request, sort_queue
+from peer.agents.turns.states import apply_event
+from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
+from peer.bus.mail.send import send_items
+from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import get_agent_directory
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector, mask_secrets
@@ -34,9 +40,9 @@ from peer.home.storage import state_keys, statistics
 from peer.home.text import one_line, truncate
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
-from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
 from soma_protocol.messages import Note
-from soma_protocol.records import record, replace
+from soma_protocol.records import replace
 
 MAX_FAILURES = 3
 RETRY_DELAY_MS = 8_000
@@ -53,14 +59,14 @@ _TITLE_CHARS = 80
 def begin_turn(peer: LocalPeer) -> TurnRecord | None:
     """Record a new running turn if a cause is due and nothing prevents one, and return it."""
     with peer.home.transaction():
-        if not may_begin_turn(peer) or not (requests := _select_requests(peer)):
+        if not may_begin_turn(peer) or not (inputs := _select_inputs(peer)):
             return None
         peer.home.state.delete(state_keys.EXPORT_AWAITS_TURN)
-        first = requests[0]
-        given = [*requests, *(_select_outcomes(peer, first) if first.is_served else ())]
+        first = inputs[0] = open_request(peer, inputs[0])
+        given = [*inputs, *(_select_outcomes(peer, first) if first.is_served else ())]
         # A person's message starts a new chain, even if it shares the turn with an older one.
-        depths = [cause.depth for cause in requests if cause.state == "pending"]
-        is_new_chain = any(map(_starts_chain, requests))
+        depths = [cause.depth for cause in inputs if cause.state == "pending"]
+        is_new_chain = any(map(_starts_chain, inputs))
         turn = peer.home[TurnStore].add_turn(
             peer.clock.wall_ms(),
             1 if is_new_chain else max(depths) + 1,
@@ -68,8 +74,12 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
             statistics.get_last_item_row_id(peer.home.db),
             first.journal_id,
             is_continuation=bool(first.is_served),
+            request_id=first.request_id,
         )
-        for cause in given:
+        for selected in given:
+            # The parts of a split batch stay requests of their own when they continue together.
+            is_new = selected.journal_id is None
+            cause = move_input(peer, selected, turn.request_id) if is_new else selected
             apply_event(peer, cause._replace(turn_id=turn.id, journal_id=turn.journal_id), "begin")
     return turn
 
@@ -89,25 +99,25 @@ def may_begin_turn(peer: LocalPeer) -> bool:
     )
 
 
-def _select_requests(peer: LocalPeer) -> list[Cause]:
-    """Return the oldest due request, with the others that share its turn."""
+def _select_inputs(peer: LocalPeer) -> list[Cause]:
+    """Return the first input of the queue, with the others that share its turn."""
     linked.decline_stale_questions(peer)
-    due = causes.drop_stale_causes(peer, list_due_causes(peer))
-    due.sort(key=lambda cause: cause.kind == LINKED)
+    due = sort_queue(peer, causes.drop_stale_causes(peer, list_due_causes(peer)))
     if not due or due[0].is_isolated:
         return due[:1]
     first = due[0]
     if first.journal_id is not None:  # A repeat or a continuation takes on nothing new.
         return [
             cause
-            for cause in due
+            for cause in list_due_causes(peer)
             if cause.journal_id == first.journal_id and not cause.is_isolated
             # A message that has steered a continuation is new, but is repeated with it.
             if cause.is_served == first.is_served or cause.turn_id == first.turn_id
         ]
     batch = [first]
-    if _is_batched(peer, first):
-        batch = [cause for cause in due if cause.journal_id is None and _is_batched(peer, cause)]
+    if key := _get_batch_key(peer, first):
+        fresh = [cause for cause in due if cause.journal_id is None]
+        batch = [cause for cause in fresh if _get_batch_key(peer, cause) == key]
     passive = causes.drop_stale_causes(peer, peer.home[TurnStore].list_causes("passive"))
     selected: list[Cause] = []
     size = 0
@@ -120,17 +130,21 @@ def _select_requests(peer: LocalPeer) -> list[Cause]:
     return selected
 
 
-def _is_batched(peer: LocalPeer, cause: Cause) -> bool:
+def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[str, int, str] | None:
+    """Return what the notes of one batch have in common, or None for any other input."""
     message = causes.find_cause_message(peer, cause)
-    return message.kind != "question" if message else cause.kind == "charter"
+    request = peer.home[TurnStore].find_request(cause.request_id)
+    if message is None or request is None or message.kind == "question":
+        return None
+    return message.author, request.priority, "" if request.id == message.id else request.id
 
 
-def _select_outcomes(peer: LocalPeer, request: Cause) -> list[Cause]:
+def _select_outcomes(peer: LocalPeer, cause: Cause) -> list[Cause]:
     """Return the outcomes for a continuation. Its repeat gets the same ones."""
     arrived = [
         outcome
-        for outcome in outcomes.list_outcomes(peer, request.journal_id)
-        if outcome.state == "arrived" and (request.turn_id is None or outcome.turn_id is not None)
+        for outcome in outcomes.list_outcomes(peer, cause.journal_id)
+        if outcome.state == "arrived" and (cause.turn_id is None or outcome.turn_id is not None)
     ]
     return causes.drop_stale_causes(peer, arrived)
 
@@ -225,7 +239,7 @@ def _end_restricted_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) 
     )
 
 
-def _list_requests(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
+def _list_inputs(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
     return [
         cause for cause in peer.home[TurnStore].list_causes("pending") if cause.turn_id == turn.id
     ]
@@ -240,23 +254,23 @@ def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) 
     def commit() -> None:
         if home[TurnStore].is_cancelled(turn.id):
             raise UsageError(CANCELLED)  # This takes the message back.
-        requests = _list_requests(peer, turn)
-        for cause in requests:
+        inputs = _list_inputs(peer, turn)
+        for cause in inputs:
             served = cause._replace(
                 depth=turn.depth, is_served=True, is_isolated=False, failures=0, due_at=0
             )
             apply_event(peer, served, "wait" if is_waiting else "succeed")
         if reader is not None and not is_waiting:
-            settle_other_questions(peer, reader, requests)
+            settle_other_questions(peer, reader, inputs)
         for outcome in seen:
             apply_event(peer, outcome, "succeed")
-        messages = [causes.find_cause_message(peer, cause) for cause in (*requests, *seen)]
+        messages = [causes.find_cause_message(peer, cause) for cause in (*inputs, *seen)]
         row_ids = [message.row_id for message in messages if message]
         home.messages.mark_read(row_ids, peer.clock.wall_ms())
         home.state.put(state_keys.TURN_INSIGHT_CURSOR, home.state.get(state_keys.BRIEFED_ROW_ID))
         _record_end(peer, turn, result)
 
-    reader = find_reader(peer, _list_requests(peer, turn))
+    reader = find_reader(peer, _list_inputs(peer, turn))
     send_final_text(peer, turn, reader, result.text, is_waiting=is_waiting, commit=commit)
 
 
@@ -272,20 +286,30 @@ def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> N
     with peer.home.transaction():
         if peer.home[TurnStore].is_cancelled(turn.id):
             result = TurnResult(error=CANCELLED, is_stopped=True)
-            _drop_outcomes(peer, turn.journal_id)
+            drop_outcomes(peer, turn.journal_id)
         if not (result.is_stopped or result.is_unavailable):
-            requests = _list_requests(peer, turn)
+            inputs = _list_inputs(peer, turn)
             steered_ids = peer.home[JournalStore].list_steered(turn.journal_id)
-            is_steered = any(cause.subject in steered_ids for cause in requests)
-            for cause in requests:
-                # The requests of a continuation stay together, because they share its outcomes.
-                # Nor may a request be repeated without its correction.
-                is_isolated = not (cause.is_served or is_steered)
+            is_corrected = any(
+                cause.subject in steered_ids or (position and _is_question(peer, cause))
+                for position, cause in enumerate(inputs)
+            )
+            for position, cause in enumerate(inputs):
+                # The inputs of a continuation stay together, because they share its outcomes.
+                # Nor may an input be repeated without its correction.
+                is_isolated = not (cause.is_served or is_corrected)
                 failed = cause._replace(
                     failures=cause.failures + 1, is_isolated=is_isolated, due_at=due_at
                 )
+                if is_isolated and position:  # This part of a batch becomes a request.
+                    failed = failed._replace(request_id="")
                 apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
         _record_end(peer, turn, result)
+
+
+def _is_question(peer: LocalPeer, cause: Cause) -> bool:
+    message = causes.find_cause_message(peer, cause)
+    return message is not None and message.kind == "question"
 
 
 def report_stopped_requests(peer: LocalPeer) -> None:
@@ -299,21 +323,52 @@ def report_stopped_requests(peer: LocalPeer) -> None:
     """
     for cause in peer.home[TurnStore].list_causes("failed", "held"):
         turns = peer.home[TurnStore].list_journal_turns(cause.journal_id or 0)
+        if _has_failed_before(peer, cause):
+            continue
         if turns and cause.state == "failed":
             send_notice(peer, turns[-1], cause, Note(text=describe_failure(peer, cause)))
         elif turns and (reader := find_reader(peer, [cause])) and reader.is_person:
             notice = (
                 f"{peer.name} has stopped working on {_name_request(cause)}, because it may be in "
-                f"a loop. Its owner can continue with `peer agent resume {peer.name}`."
+                f"a loop. Its owner can continue with `peer request retry {cause.request_id[:8]}`."
             )
             send_notice(peer, turns[-1], cause, Note(text=notice))
+
+
+def _has_failed_before(peer: LocalPeer, cause: Cause) -> bool:
+    """Return whether a cause is a slot that follows a failed one, of which the owner knows."""
+    subject = peer.home[RoutineStore].find_previous_slot(cause.subject) if cause.routine else ""
+    previous = peer.home[TurnStore].find_cause("routine", subject) if subject else None
+    return previous is not None and previous.failures >= MAX_FAILURES
+
+
+def report_long_waits(peer: LocalPeer) -> None:
+    """Tell the owner once about each request that has waited a day for another (REQUEST-5)."""
+    for cause in outcomes.list_unreported_waits(peer):
+        if (question := find_message(peer, cause.subject)) is None:
+            continue
+        text = (
+            f"{peer.name} has waited a day for {peer.short_name(question.audience)}, and goes on "
+            f"waiting. See `peer request show {cause.request_id[:8]}`."
+        )
+        mark_told = partial(_mark_told, peer, cause, text)
+        with suppress(SomaError):  # The next tick tries again.
+            send_items(
+                peer, [find_owner(peer)], [Note(text=text)], depth=1, in_transaction=mark_told
+            )
+
+
+def _mark_told(peer: LocalPeer, cause: Cause, text: str) -> None:
+    if peer.home[TurnStore].find_cause(cause.kind, cause.subject) != cause:
+        raise SomaError("another process has ended this wait")  # This takes the message back.
+    peer.home[TurnStore].save_cause(cause._replace(text=text))
 
 
 def describe_failure(peer: LocalPeer, cause: Cause) -> str:
     """Return the notice about a request that is set aside."""
     return (
         f"{peer.name} failed {MAX_FAILURES} times on {_name_request(cause)}, and has set "
-        f"it aside. `peer agent log {peer.name}` shows its owner the reason."
+        f"it aside. `peer request show {cause.request_id[:8]}` shows its owner the reason."
     )
 
 
@@ -347,84 +402,3 @@ def _record_end(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
     elif not result.is_stopped:
         home.state.put_all({state_keys.AGENT_OUTAGE: None, state_keys.AGENT_RETRY_DELAY_MS: None})
     outcomes.continue_requests(peer)
-
-
-@record
-class Cancellation:
-    """The outcome of cancelling a turn.
-
-    Attributes:
-        turn: The turn.
-        requests: The requests that no turn will serve any more.
-        is_notified: False if the notice to a sender could not be sent.
-    """
-
-    turn: TurnRecord
-    requests: Sequence[Cause]
-    is_notified: bool
-
-
-def build_cancellation_notice(agent: LocalPeer) -> Note:
-    """Return the reply to a request that an agent's owner has cancelled."""
-    return Note(text=f"The owner of {agent.name} has cancelled this request.", is_cancellation=True)
-
-
-def cancel_turn(peer: LocalPeer) -> Cancellation:
-    """End the running turn for good, or else the latest one that would be repeated or continued.
-
-    The turn's process stops within seconds (CAUSE-10).
-
-    Raises:
-        NotFoundError: There is no such turn.
-    """
-    turn, requests = drop_latest_turn(peer)
-    notices = [
-        send_notice(peer, turn, cause, build_cancellation_notice(peer))
-        for cause in requests
-        if causes.is_item_cause(cause.kind)
-    ]
-    return Cancellation(turn, requests, all(notices))
-
-
-def drop_latest_turn(
-    peer: LocalPeer, until_ms: int | None = None
-) -> tuple[TurnRecord, list[Cause]]:
-    """Cancel a turn like `cancel_turn`, but tell no sender, and return it with its requests.
-
-    Args:
-        peer: The agent.
-        until_ms: Spare the turns whose requests all arose after this Unix time.
-
-    Raises:
-        NotFoundError: There is no such turn.
-    """
-    store = peer.home[TurnStore]
-    with peer.home.db.atomic(durable=True):
-        begun = [
-            cause
-            for cause in store.list_causes(*UNFINISHED_REQUEST_STATES)
-            if cause.journal_id
-            if until_ms is None or find_origin_ms(peer, cause) <= until_ms
-        ]
-        turns = [store.list_journal_turns(cause.journal_id or 0)[-1:] for cause in begun]
-        turn = max((turn for latest in turns for turn in latest), default=None)
-        if turn is None:
-            raise NotFoundError(
-                f"{peer.name} has no turn that is running, waiting or to be repeated",
-                f"see `peer agent log {peer.name}`",
-            )
-        # The other parts of a split batch stay, if this part is running.
-        requests = _list_requests(peer, turn) if turn.outcome == "running" else []
-        requests = requests or [cause for cause in begun if cause.journal_id == turn.journal_id]
-        for cause in requests:
-            apply_event(peer, cause, "drop")
-        _drop_outcomes(peer, turn.journal_id)
-        peer.home[JournalStore].add_entry(turn.id, CANCELLATION, result="")
-    return turn, requests
-
-
-def _drop_outcomes(peer: LocalPeer, journal_id: int) -> None:
-    """Stop waiting for a journal's outcomes, unless it has another request."""
-    if not peer.home[TurnStore].list_inputs(journal_id):
-        for outcome in outcomes.list_outcomes(peer, journal_id):
-            apply_event(peer, outcome, "drop")

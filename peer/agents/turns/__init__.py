@@ -3,11 +3,13 @@
 A *turn* is one run of an agent's runner in its directory, and a *cause* is the reason for one. No
 model takes part in these decisions, which the modules make in this order:
 
-    store       The records and the queries of both.
-    states      The states of a cause, as one table.
+    store       The records and the queries of both, and of the *requests* that they serve.
+    requests    The request that an input starts or joins, and the order of the queue.
+    states      The states of a cause and of a request, as tables.
     causes      Each tick turns new mail, alerts, goals and the like into stored causes.
     senders     The messages of sandboxed agents that wait for the owner's acceptance.
     outcomes    The answers that a turn waits for, and its one continuation.
+    cancellation  The end of a request, and of those that it has started.
     limits      The pauses and daily limits that keep a turn from starting.
     linked      The questions of linked clusters, each of which gets one restricted turn.
 

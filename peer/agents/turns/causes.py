@@ -124,8 +124,8 @@ def deliver_findings(peer: LocalPeer, question_id: str, label: str, text: str) -
     if asked.state == "awaited":
         apply_event(peer, asked, "settle")
     # A late result counts from the latest turn, or results could prolong a chain without end.
-    requests = peer.home[TurnStore].list_inputs(asked.journal_id or 0)
-    depth = max(cause.depth for cause in (asked, *requests))
+    inputs = peer.home[TurnStore].list_inputs(asked.journal_id or 0)
+    depth = max(cause.depth for cause in (asked, *inputs))
     outcome = Cause(
         outcomes.SEARCH, f"{question_id}/{label}", "arrived", peer.clock.wall_ms(), text
     )
@@ -239,6 +239,7 @@ def release_cause(peer: LocalPeer, cause: Cause, message: StoredMessage) -> None
         activate_cause(peer, apply_event(peer, cause._replace(text=""), "accept"))
     else:
         peer.home[TurnStore].remove_cause(cause)
+        peer.home[TurnStore].remove_empty_request(cause.request_id)
         _collect_item(peer, message)
 
 
@@ -366,4 +367,4 @@ def _collect_charter_change(peer: LocalPeer) -> None:
     store = peer.home[TurnStore]
     if not any(cause.kind == "charter" and not cause.turn_id for cause in store.list_causes()):
         text = "The goals or values have changed."
-        store.save_cause(Cause("charter", digest, "pending", peer.clock.wall_ms(), text))
+        activate_cause(peer, Cause("charter", digest, "pending", peer.clock.wall_ms(), text))

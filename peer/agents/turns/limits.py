@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
+from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.home.agent_facts import is_unconfined_agent
 from peer.home.extension_points import list_hooks
@@ -88,19 +88,9 @@ def count_remaining_turns(peer: LocalPeer) -> int:
 
 
 def list_due_causes(peer: LocalPeer) -> list[Cause]:
-    """Return the pending causes whose time has come, oldest first.
-
-    A routine's run waits until its earlier one has ended (ROUTINE-3).
-    """
+    """Return the pending inputs whose time has come, oldest first."""
     now_ms = peer.clock.wall_ms()
-    causes = peer.home[TurnStore].list_causes("pending", "waiting")
-    busy_routines = {cause.routine for cause in causes if cause.is_in_progress} - {""}
-    return [
-        cause
-        for cause in causes
-        if cause.state == "pending" and cause.due_at <= now_ms
-        if cause.is_served or cause.routine not in busy_routines
-    ]
+    return [each for each in peer.home[TurnStore].list_causes("pending") if each.due_at <= now_ms]
 
 
 def find_obstacle(peer: LocalPeer) -> str:
@@ -197,7 +187,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
     running_id = turn.id if turn and is_running else 0
     mail = [
         cause
-        for cause in store.list_causes(*UNFINISHED_REQUEST_STATES)
+        for cause in store.list_causes(*UNFINISHED_INPUT_STATES)
         if cause.kind in ("message", "alert")
     ]
     return AgentStatus(

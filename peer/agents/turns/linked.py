@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.limits import find_obstacle, has_spare_budget
-from peer.agents.turns.states import apply_event
+from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.bus.mail.exports import list_linked_clusters
@@ -49,7 +49,9 @@ def accept_linked_question(peer: LocalPeer, question_id: str) -> bool:
         if not _has_place(peer, cluster):
             return False
         now_ms = peer.clock.wall_ms()
-        store.add_cause(Cause(LINKED, question_id, "pending", now_ms, cluster, is_isolated=True))
+        activate_cause(
+            peer, Cause(LINKED, question_id, "pending", now_ms, cluster, is_isolated=True)
+        )
         peer.home.messages.mark_read([question.row_id], now_ms)
     return True
 

@@ -1,7 +1,7 @@
 """Collect the outcomes that turns wait for, and continue each request once (CAUSE-9).
 
 Every question, task or proposal of a turn is an awaited outcome. The replies to a question arrive
-as further outcomes, and wake nothing. When a journal has no awaited outcome left, its requests
+as further outcomes, and wake nothing. When a journal has no awaited outcome left, its inputs
 become pending again, and their next turn gets all that has arrived.
 
 All functions require a transaction.
@@ -14,6 +14,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, allows, build_classifier, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Completion, ItemHead, Note
@@ -123,15 +124,40 @@ def _explain_silence(peer: LocalPeer, asked: Cause) -> str:
     if question is None or question.state in ("dropped", "expired"):
         return f"Your {subject} was not delivered, or has been erased."
     name = "The team" if question.audience == ALL else peer.short_name(question.audience)
-    if question.audience != ALL:
-        neighbour = peer.home.neighbours.all().get(name)
-        if not allows(peer, Action.WAKE, name):
-            return f"{name} is not a trusted member, so you get no answer to your {subject}."
-        if neighbour is not None and neighbour.lifecycle == "left":
-            return f"{name} has left, so you get no answer to your {subject}."
-    if peer.clock.wall_ms() - asked.added_at >= ANSWER_TIMEOUT_MS:
+    if question.audience != ALL and (reason := explain_absence(peer, name)):
+        return f"{reason}, so you get no answer to your {subject}."
+    if is_overdue(peer, asked) and not is_asking_agent(peer, question):
         return f"{name} has not answered your {subject} within a day. A later answer wakes you."
     return ""
+
+
+def explain_absence(peer: LocalPeer, name: str) -> str:
+    """Return why a peer can never reply to an agent, or ""."""
+    if not allows(peer, Action.WAKE, name):
+        return f"{name} is not a trusted member"
+    neighbour = peer.home.neighbours.all().get(name)
+    return f"{name} has left" if neighbour is not None and neighbour.lifecycle == "left" else ""
+
+
+def is_asking_agent(peer: LocalPeer, question: StoredMessage) -> bool:
+    """Return whether a question is a request for an agent, whose answer has no deadline."""
+    is_direct = question.audience != ALL
+    return is_direct and bool(get_authorization(peer).get_host(peer.short_name(question.audience)))
+
+
+def is_overdue(peer: LocalPeer, asked: Cause) -> bool:
+    """Return whether an outcome has been awaited for a day."""
+    return peer.clock.wall_ms() - asked.added_at >= ANSWER_TIMEOUT_MS
+
+
+def list_unreported_waits(peer: LocalPeer) -> list[Cause]:
+    """Return the overdue questions of which the owner has not been told. Their text is empty."""
+    awaited = peer.home[TurnStore].list_causes("awaited")
+    return [
+        each
+        for each in awaited
+        if each.kind == SILENCE and not each.text and is_overdue(peer, each)
+    ]
 
 
 def list_outcomes(peer: LocalPeer, journal_id: int | None) -> list[Cause]:
@@ -141,29 +167,30 @@ def list_outcomes(peer: LocalPeer, journal_id: int | None) -> list[Cause]:
 
 
 def continue_requests(peer: LocalPeer) -> None:
-    """Make the requests pending whose outcomes are complete, also if those have come late."""
+    """Make the inputs pending whose outcomes are complete, also if those have come late."""
     store = peer.home[TurnStore]
+    awaiting_ids = {cause.journal_id for cause in store.list_causes("awaited")}
     journal_ids = [cause.journal_id for cause in store.list_causes("waiting", "arrived")]
     for journal_id in filter(None, dict.fromkeys(journal_ids)):
-        outcomes = list_outcomes(peer, journal_id)
-        if any(outcome.state == "awaited" for outcome in outcomes):
+        if journal_id in awaiting_ids:
             continue
-        requests = store.list_inputs(journal_id)
-        if not requests:
+        outcomes = list_outcomes(peer, journal_id)
+        inputs = store.list_inputs(journal_id)
+        if not inputs:
             for outcome in outcomes:
                 apply_event(peer, outcome, "drop")
-        # A request that is still being served finds the outcomes when its turn ends.
-        elif all(request.state not in ("pending", "held") for request in requests):
-            _continue_journal(peer, requests, outcomes)
+        # An input that is still being served finds the outcomes when its turn ends.
+        elif all(cause.state not in ("pending", "held") for cause in inputs):
+            _continue_journal(peer, inputs, outcomes)
 
 
-def _continue_journal(peer: LocalPeer, requests: list[Cause], outcomes: list[Cause]) -> None:
-    waiting = [request for request in requests if request.state == "waiting"]
-    handled = [request for request in requests if request.state == "handled"]
-    if not waiting and any(request.state == "failed" for request in requests):
+def _continue_journal(peer: LocalPeer, inputs: list[Cause], outcomes: list[Cause]) -> None:
+    waiting = [cause for cause in inputs if cause.state == "waiting"]
+    handled = [cause for cause in inputs if cause.state == "handled"]
+    if not waiting and any(cause.state == "failed" for cause in inputs):
         return
-    for request in waiting or handled:
-        depth = max((outcome.depth for outcome in outcomes), default=request.depth)
-        pending = apply_event(peer, request._replace(depth=depth, turn_id=None), "continue")
+    for cause in waiting or handled:
+        depth = max((outcome.depth for outcome in outcomes), default=cause.depth)
+        pending = apply_event(peer, cause._replace(depth=depth, turn_id=None), "continue")
         if depth >= MAX_CHAIN_TURNS:
             apply_event(peer, pending, "hold")

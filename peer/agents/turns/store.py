@@ -1,4 +1,4 @@
-"""The records and the queries of an agent's turns and their causes."""
+"""The records and the queries of an agent's requests, turns and causes."""
 
 from __future__ import annotations
 
@@ -24,9 +24,54 @@ CauseState = Literal[
 ]
 HEARTBEAT = "heartbeat"  # The name of the built-in routine.
 LINKED = "linked"  # The kind of cause of a restricted turn. Its text is the asker's cluster.
+CANCELLING = "cancellation"  # The kind of outcome that a cancelled request still awaits.
 _RESTRICTED_MARK = f'"kind":"{LINKED}"'  # In `TurnRecord.causes`, whose texts escape their quotes.
 _IS_OWN_WORK = f"NOT instr(causes, '{_RESTRICTED_MARK}')"
 _UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
+OPEN_REQUEST_IDS = (
+    f"SELECT request_id FROM turn_cause WHERE {_UNFINISHED} AND +request_id <> ''"
+    " UNION SELECT request_id FROM routine WHERE request_id <> '' AND next_at > 0"
+)
+
+
+class Request(NamedTuple):
+    """One piece of work for an agent. `peer.agents.turns.states` derives its state from its causes.
+
+    Attributes:
+        id: The id of its first message, or else one of that form; see `derive_request_id`.
+        requester: The address of that message's author, or "" if there is none.
+        added_at: The wall-clock time at which it was stored, in milliseconds.
+        is_by_owner: Whether the agent's owner has asked for it in person.
+        routine: The name of the routine of which it is a run, or "".
+        parent_id: The requester's own request for which it was started, or "".
+        goal: The id of the charter's goal that it serves, or "".
+        priority: From 0 (most urgent) to 4.
+        cancelled_at: The time of its cancellation, or 0.
+    """
+
+    id: str
+    requester: str
+    added_at: int
+    is_by_owner: bool = False
+    routine: str = ""
+    parent_id: str = ""
+    goal: str = ""
+    priority: int = 2
+    cancelled_at: int = 0
+
+
+class SentOrder(NamedTuple):
+    """A `control` that the peer has sent about a request.
+
+    Attributes:
+        id: Its id.
+        action: `cancel` or `retry`.
+        result: The body of the agent's `control-result` as JSON, or None until that has come.
+    """
+
+    id: str
+    action: str
+    result: str | None
 
 
 class Cause(NamedTuple):
@@ -36,17 +81,18 @@ class Cause(NamedTuple):
         kind: One of the following, or a kind that an extension defines.
         subject: Distinguishes the causes of one kind. For `message` and `alert` it is the item's
             id, for `silence` the id of the agent's own question, for `charter` a hash of the goals
-            and values, and for `routine` the routine's name, a slash and a number.
+            and values, and for `routine` the routine's name, a slash and the time of the run.
         text: The description for the briefing, unless the subject is an item.
         depth: The number of turns in the chain that led to it.
         due_at: The earliest time at which it starts a turn.
-        parent_turn: For an outcome, the turn that waits for it. None for a request.
+        parent_turn: For an outcome, the turn that waits for it. None for an input.
         turn_id: The latest turn that it was given to.
         failures: The number of failed turns that it was given to.
         is_isolated: Whether it must be the only cause of its next turn.
         journal_id: The journal of the turns that serve it, or None before the first.
         reports_to_owner: Whether the owner gets the final text, although it is no message.
         is_served: Whether a turn with it has succeeded, so that any further one is a continuation.
+        request_id: Its request, or "" while it is passive.
     """
 
     kind: str
@@ -63,16 +109,12 @@ class Cause(NamedTuple):
     journal_id: int | None = None
     reports_to_owner: bool = False
     is_served: bool = False
+    request_id: str = ""
 
     @property
     def routine(self) -> str:
         """The name of the routine or reminder of which it is a run, or ""."""
         return self.subject.rpartition("/")[0] if self.kind == "routine" else ""
-
-    @property
-    def is_in_progress(self) -> bool:
-        """Whether it waits for outcomes, or for the turn that continues with them."""
-        return self.state == "waiting" or (self.state == "pending" and bool(self.is_served))
 
 
 class TurnRecord(NamedTuple):
@@ -95,6 +137,7 @@ class TurnRecord(NamedTuple):
         micro_usd: The cost in millionths of a dollar.
         sessions: A JSON object with the ID and total usage of each of its engines' conversations.
         changes: Its `TurnChanges` as JSON, or "" if it has changed no file.
+        request_id: The request that it serves.
     """
 
     id: int
@@ -116,6 +159,7 @@ class TurnRecord(NamedTuple):
     sessions: str = "{}"
     is_suspended: bool = False
     changes: str = ""
+    request_id: str = ""
 
     @property
     def is_restricted(self) -> bool:
@@ -130,13 +174,81 @@ _INSERT_CAUSE = (
 )
 _UPDATE_CAUSE = ", ".join(f"{name} = excluded.{name}" for name in Cause._fields[2:])
 _SELECT_TURN = f"SELECT {', '.join(TurnRecord._fields)} FROM turn"
+_SELECT_REQUEST = f"SELECT {', '.join(Request._fields)} FROM request"
 
 
 class TurnStore(Store):
-    """The tables `turn` and `turn_cause`. Writes require a transaction."""
+    """The tables `request`, `turn` and `turn_cause`. Writes require a transaction."""
+
+    def save_request(self, request: Request) -> None:
+        """Store a request, replacing the one with its id."""
+        sql = f"REPLACE INTO request ({', '.join(Request._fields)})"
+        self._db.write(f"{sql} VALUES ({make_placeholders(request)})", *request)
+
+    def remove_empty_request(self, request_id: str) -> None:
+        """Delete a request whose only input has joined another."""
+        self._db.write(
+            "DELETE FROM request WHERE id = ?1"
+            " AND NOT EXISTS (SELECT 1 FROM turn_cause WHERE request_id = ?1)",
+            request_id,
+        )
+
+    def find_request(self, item_id: str) -> Request | None:
+        """Return the request that has an id, or that a received message has joined, or None."""
+        joined = "SELECT request_id FROM turn_cause WHERE kind = 'message' AND subject = ?1"
+        row = self._db.read_one(f"{_SELECT_REQUEST} WHERE id = coalesce(({joined}), ?1)", item_id)
+        return None if row is None else Request(*row)
+
+    def find_sending_request(self, item_id: str) -> Request | None:
+        """Return the request whose turn has sent an item, or None."""
+        sql = "SELECT turn_id FROM journal_entry WHERE kind IN ('item', 'notice')"
+        row = self._db.read_one(f"{sql} AND result = ?", item_id) or self._db.read_one(
+            f"{sql} AND instr(result, ' ') AND instr(result, ?)", item_id
+        )
+        turn = self.find_turn(row[0]) if row else None
+        return self.find_request(turn.request_id) if turn else None
+
+    def load_requests(self, ids: Sequence[str]) -> dict[str, Request]:
+        """Return the stored requests among some ids, by their id."""
+        rows = self._db.read_batched(f"{_SELECT_REQUEST} WHERE id IN (:batch)", ids)
+        return {row[0]: Request(*row) for row in rows}
+
+    def list_request_causes(self, request_id: str) -> list[Cause]:
+        """Return the inputs and outcomes of a request in any state, oldest first."""
+        rows = self._db.read(f"{_SELECT_CAUSE} WHERE request_id = ? ORDER BY row_id", request_id)
+        return [Cause(*row) for row in rows]
+
+    def list_request_turns(self, request_id: str) -> list[TurnRecord]:
+        """Return the turns of a request, oldest first."""
+        rows = self._db.read(f"{_SELECT_TURN} WHERE request_id = ? ORDER BY id", request_id)
+        return [TurnRecord(*row) for row in rows]
+
+    def list_orders(self, request_id: str) -> list[SentOrder]:
+        """Return the orders that the peer has sent about a request, oldest first."""
+        field = "json_extract(CAST({}.data AS TEXT), '$.{}')".format
+        rows = self._db.read(
+            f"SELECT id, {field('sent', 'body.action')}, (SELECT {field('reply', 'body')}"
+            " FROM item AS reply WHERE thread = ?1 AND thread <> id AND kind = 'control-result'"
+            f" AND author = sent.audience AND understood AND {field('reply', 're')} = sent.id)"
+            " FROM item AS sent WHERE thread = ?1 AND thread <> id AND kind = 'control'"
+            " AND +is_local ORDER BY +row_id",
+            request_id,
+        )
+        return [SentOrder(*row) for row in rows]
+
+    def delete_reminders(self, request_id: str) -> None:
+        """Delete the reminders that a request has set."""
+        self._db.write("DELETE FROM routine WHERE request_id = ?", request_id)
+
+    def has_reminder(self, request_id: str) -> bool:
+        """Return whether a request has set a reminder that is still to come."""
+        sql = "SELECT 1 FROM routine WHERE request_id = ? AND next_at > 0"
+        return self._db.read_one(sql, request_id) is not None
 
     def add_cause(self, cause: Cause) -> None:
-        """Store a cause, unless one with its kind and subject exists."""
+        """Store a cause unless it exists. An outcome joins the request of the turn that waits."""
+        if cause.parent_turn and (turn := self.find_turn(cause.parent_turn)):
+            cause = cause._replace(request_id=cause.request_id or turn.request_id)
         self._db.write(f"{_INSERT_CAUSE} NOTHING", *cause)
 
     def save_cause(self, cause: Cause) -> None:
@@ -177,7 +289,7 @@ class TurnStore(Store):
         return [Cause(*row) for row in rows]
 
     def list_journal_causes(self, journal_id: int) -> list[Cause]:
-        """Return the requests and outcomes of a journal in any state, oldest first."""
+        """Return the inputs and outcomes of a journal in any state, oldest first."""
         rows = self._db.read(f"{_SELECT_CAUSE} WHERE journal_id = ? ORDER BY row_id", journal_id)
         return [Cause(*row) for row in rows]
 
@@ -190,7 +302,7 @@ class TurnStore(Store):
         )
 
     def is_cancelled(self, turn_id: int) -> bool:
-        """Return whether the requests of a running turn have been dropped."""
+        """Return whether the inputs of a running turn have been dropped."""
         return bool(
             self._db.read_one(
                 "SELECT 1 FROM turn JOIN turn_cause USING (journal_id) WHERE turn.id = ?1"
@@ -238,12 +350,13 @@ class TurnStore(Store):
         journal_id: int | None = None,
         *,
         is_continuation: bool = False,
+        request_id: str = "",
     ) -> TurnRecord:
         """Store and return a running turn. Without a `journal_id`, it begins a new journal."""
         turn_id = self._db.read_int("SELECT max(id) FROM turn") + 1
         turn = TurnRecord(
             turn_id, now_ms, depth, causes, after_row_id, journal_id or turn_id, is_continuation
-        )
+        )._replace(request_id=request_id)
         self._db.write(
             f"INSERT INTO turn ({', '.join(turn._fields)}) VALUES ({make_placeholders(turn)})",
             *turn,
@@ -348,7 +461,10 @@ class TurnStore(Store):
                 even if the clock is wrong.
         """
         # A request that is unfinished keeps its journal, however long the agent was paused.
-        unfinished = f"SELECT journal_id FROM turn_cause WHERE {_UNFINISHED} AND journal_id > 0"
+        unfinished = (
+            "SELECT journal_id FROM turn_cause WHERE journal_id > 0 AND request_id IN"
+            f" ({OPEN_REQUEST_IDS})"
+        )
         is_old = f"started_at < ? AND after_row_id <= ? AND journal_id NOT IN ({unfinished})"
         # The last turn's row stays, so that its number is not used again.
         is_last = "id = (SELECT max(id) FROM turn)"
@@ -361,6 +477,11 @@ class TurnStore(Store):
             before_ms,
             before_ms,
             item_row_id,
+        )
+        self._db.write(
+            "DELETE FROM request WHERE added_at < ?"
+            " AND NOT EXISTS (SELECT 1 FROM turn_cause WHERE request_id = request.id)",
+            before_ms,
         )
 
 

@@ -10,7 +10,7 @@ All functions that write require a transaction.
 
 from __future__ import annotations
 
-from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
+from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
@@ -74,7 +74,7 @@ def _release_requests(agent: LocalPeer, author: str, handled: Handled) -> None:
     """End the wait of a sender's inherited requests, and drop those that are handled."""
     if not agent.home.state.has(state_keys.DOUBT_UNTIL):
         return
-    for cause in agent.home[TurnStore].list_causes(*UNFINISHED_REQUEST_STATES):
+    for cause in agent.home[TurnStore].list_causes(*UNFINISHED_INPUT_STATES):
         is_deferred = cause.kind == "message" and cause.due_at
         message = find_message(agent, cause.subject) if is_deferred else None
         if message is None or message.author != author:

@@ -97,6 +97,7 @@ from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from peer.bus.mail.attachments import AttachmentSource
+    from peer.home.turn_journal import SendAction
 
 Kind = Literal["note", "question", "alert"]
 _RecordIds = Callable[[Sequence[str]], None]
@@ -338,7 +339,7 @@ def send_items(
     *,
     re: str | None = None,
     thread: str | None = None,
-    priority: int = 2,
+    priority: int | None = None,
     files: Sequence[AttachmentSource] = (),
     encrypt: bool = False,
     depth: int = 0,
@@ -356,7 +357,7 @@ def send_items(
         bodies: The item bodies.
         re: The id of the item that they reply to.
         thread: The id of their thread.
-        priority: From 0 (most urgent) to 4.
+        priority: From 0 (most urgent) to 4. None is 2, but a turn's question has its request's.
         files: Attachments for every item.
         encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
@@ -395,7 +396,7 @@ def send_items(
             options = ItemOptions(
                 re=re,
                 thread=thread,
-                priority=priority,
+                priority=2 if priority is None else priority,
                 files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
@@ -408,10 +409,7 @@ def send_items(
             ):
                 if action.earlier_ids:
                     return report_duplicate(peer, addresses, action.earlier_ids)
-                if question := action.question:
-                    options = replace(
-                        options, re=question.id, thread=question.thread, is_interim=True
-                    )
+                options, bodies = _apply_action(options, action, priority), action.bodies
                 record_ids = partial(action.record, record_ids)
             if ALL in addresses:
                 options = replace(options, restriction=_choose_restriction(peer, bodies, re))
@@ -423,6 +421,15 @@ def send_items(
         )
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
+
+
+def _apply_action(options: ItemOptions, action: SendAction, priority: int | None) -> ItemOptions:
+    """Return the header values of a turn's items, given the priority that its caller has named."""
+    if priority is None and action.priority is not None:
+        options = replace(options, priority=action.priority)
+    if question := action.question:
+        return replace(options, re=question.id, thread=question.thread, is_interim=True)
+    return options
 
 
 def report_duplicate(peer: LocalPeer, addresses: Sequence[str], ids: Sequence[str]) -> Sent:

@@ -83,6 +83,9 @@ CREATE INDEX item_written ON item (stored_at) WHERE is_local = 1 AND stored_at >
 CREATE INDEX item_question ON item (row_id)
     WHERE is_local = 0 AND auto = 0 AND audience <> 'all' AND kind = 'question';
 
+-- The questions that the peer has asked, of which the newest may not be requests yet.
+CREATE INDEX item_asked ON item (audience, row_id) WHERE is_local = 1 AND kind = 'question';
+
 -- Items that their authors erased, by the hash that their pages list.
 CREATE TABLE erased_item (
     author TEXT NOT NULL,
@@ -538,7 +541,21 @@ CREATE INDEX forward_queue_due ON forward_queue (source, due_ms);
 
 -- === Agents ======================================================================================
 
--- An agent's turns and their causes. `peer.agents.turns.store` describes the columns.
+-- An agent's requests, turns and their causes. `peer.agents.turns.store` describes the columns.
+CREATE TABLE request (
+    id           TEXT PRIMARY KEY,
+    requester    TEXT NOT NULL,
+    added_at     INTEGER NOT NULL,
+    is_by_owner  INTEGER NOT NULL,
+    routine      TEXT NOT NULL,
+    parent_id    TEXT NOT NULL,
+    goal         TEXT NOT NULL,
+    priority     INTEGER NOT NULL,
+    cancelled_at INTEGER NOT NULL
+);
+CREATE INDEX request_added ON request (added_at);
+CREATE INDEX request_parent ON request (parent_id) WHERE parent_id <> '';
+
 CREATE TABLE turn (
     id              INTEGER PRIMARY KEY,
     started_at      INTEGER NOT NULL,
@@ -558,8 +575,10 @@ CREATE TABLE turn (
     micro_usd       INTEGER NOT NULL DEFAULT 0,
     sessions        TEXT NOT NULL DEFAULT '{}',
     is_suspended    INTEGER NOT NULL DEFAULT 0,
-    changes         TEXT NOT NULL DEFAULT ''
+    changes         TEXT NOT NULL DEFAULT '',
+    request_id      TEXT NOT NULL DEFAULT ''
 );
+CREATE INDEX turn_request ON turn (request_id);
 CREATE INDEX turn_started ON turn (started_at);
 CREATE INDEX turn_journal ON turn (journal_id);
 
@@ -579,10 +598,12 @@ CREATE TABLE turn_cause (
     journal_id       INTEGER,
     reports_to_owner INTEGER NOT NULL,
     is_served        INTEGER NOT NULL,
+    request_id       TEXT NOT NULL DEFAULT '',
     UNIQUE (kind, subject)
 );
 CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state NOT IN ('handled', 'dropped');
 CREATE INDEX turn_cause_journal ON turn_cause (journal_id);
+CREATE INDEX turn_cause_request ON turn_cause (request_id);
 
 -- The actions of turns. `peer.agents.journal.store` describes the columns.
 CREATE TABLE journal_entry (
@@ -658,7 +679,9 @@ CREATE TABLE routine (
     folder_digest       TEXT NOT NULL,
     folder_error        TEXT NOT NULL,
     is_failure_reported INTEGER NOT NULL,
-    notice              TEXT NOT NULL
+    notice              TEXT NOT NULL,
+    request_id          TEXT NOT NULL DEFAULT '',
+    skipped_at          INTEGER NOT NULL DEFAULT 0
 );
 
 CREATE TABLE routine_run (

@@ -12,8 +12,10 @@ from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Files, Id, Param, Topics
 from peer.interfaces.sending import open_files, report_sent
-from soma_protocol.errors import UsageError
-from soma_protocol.messages import Body
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.messages import Body, Question
+from soma_protocol.records import replace
 
 
 @operation(
@@ -37,7 +39,8 @@ def send(
     kind: Kind = "note",
     topics: Topics = (),
     reply_to: Id | None = None,
-    priority: Annotated[int, Param(bounds=(0, 4))] = 2,
+    priority: Annotated[int | None, Param(bounds=(0, 4))] = None,
+    goal: Annotated[str, Param(metavar="ID")] = "",
     attach: Files = (),
     encrypt: bool = False,
 ) -> Result[Sent]:
@@ -54,7 +57,8 @@ def send(
         kind: Kind of message.
         topics: Topic of a question.
         reply_to: ID of the message to reply to.
-        priority: From 0 (most urgent) to 4.
+        priority: From 0 (most urgent) to 4; by default 2, or in a turn that of its request.
+        goal: The charter's goal that a question serves.
         attach: Attach a file.
         encrypt: Allow credentials, but only to named peers on an encrypted network.
 
@@ -85,6 +89,8 @@ def send(
         build_message_body(kind, each, topics) if isinstance(each, str) else validate_body(each)
         for each in texts
     ]
+    if goal:
+        bodies = [_name_goal(peer, body, goal) for body in bodies]
     parent = peer.home.messages.get(reply_to) if reply_to else None
     sent = send_items(
         peer,
@@ -97,3 +103,13 @@ def send(
         encrypt=encrypt,
     )
     return report_sent(sent, explain=lambda: explain_sent(peer, sent, is_reply=bool(parent)))
+
+
+def _name_goal(peer: LocalPeer, body: Body, goal: str) -> Question:
+    if not isinstance(body, Question):
+        raise UsageError("only a question can serve a goal", "add --kind question")
+    known = [each.id for each in get_authorization(peer).policy.goals]
+    if goal not in known:
+        remedy = f"choose from {', '.join(known)}" if known else "see `peer charter goal add`"
+        raise NotFoundError(f"the charter has no goal {goal[:40]!r}", remedy)
+    return replace(body, goal=goal)

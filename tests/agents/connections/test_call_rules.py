@@ -21,7 +21,7 @@ from peer.agents.connections.results import CallResult, format_failure, require_
 from peer.agents.connections.store import StoredCall
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
 from peer.agents.definition.config import Connection
-from peer.agents.runner.lifecycle import cancel_turn
+from peer.agents.runner.control import cancel_turn
 from peer.agents.turns.limits import pause_agent
 from peer.home.storage import state_keys
 from peer.membership.stewards.halts import sign_halt

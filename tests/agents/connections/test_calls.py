@@ -24,8 +24,8 @@ from peer.agents.connections.permissions import list_lasting_approvals, matches_
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
 from peer.agents.definition.config import Connection
+from peer.agents.runner.control import cancel_turn
 from peer.agents.runner.launcher import START_TIMEOUT_MS, is_tick_needed
-from peer.agents.runner.lifecycle import cancel_turn
 from peer.agents.status import explain_agent, list_agents
 from peer.agents.turn import TurnFunction
 from peer.agents.turns.limits import pause_agent, resume_agent

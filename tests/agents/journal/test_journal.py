@@ -10,6 +10,7 @@ import pytest
 from peer import Turn
 from peer.agents.routines.status import list_routines
 from peer.agents.runner import lifecycle
+from peer.agents.runner.control import cancel_turn
 from peer.agents.status import list_agent_turns, list_agents
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
@@ -202,7 +203,7 @@ def test_cancelled_turn_is_neither_repeated_nor_continued(make_team, moment: str
             return "Ready."
         turn.ask("research", "Price?")
         if moment == "running":
-            lifecycle.cancel_turn(team["writing"])
+            cancel_turn(team["writing"])
             return "Too late."
         assert moment == "waiting"
         return None
@@ -211,13 +212,13 @@ def test_cancelled_turn_is_neither_repeated_nor_continued(make_team, moment: str
     [question_id] = team.api().send("writing", "Draft a line.", kind="question").ids
     team.run()
     if moment != "running":
-        lifecycle.cancel_turn(team["writing"])
+        cancel_turn(team["writing"])
     resume_agent(team["writing"])
     team.run(3)
     assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(question_id, True)]
     assert len(team.list_turns("writing")) == 1
     with pytest.raises(NotFoundError):
-        lifecycle.cancel_turn(team["writing"])
+        cancel_turn(team["writing"])
     team.api().send("writing", "Next?", kind="question")
     team.run()
     assert team.read_inbox()[-1] == ("answer", "Ready.")

@@ -11,6 +11,7 @@ import pytest
 from peer import Turn
 from peer.agents.live.steering import Steering
 from peer.agents.runner import launcher, lifecycle
+from peer.agents.runner.control import cancel_turn
 from peer.agents.turns.store import TurnResult
 from peer.agents.watch import describe_delivery
 from peer.bus.mail.mailbox import Mailbox
@@ -94,7 +95,7 @@ def test_message_that_a_cancelled_turn_reads_gets_its_own_turn(team: Team, tmp_p
     message_id = ask(team)
     steering = Steering(team["clerk"], str(tmp_path), str(tmp_path))
     text = steering.offer()
-    lifecycle.cancel_turn(team["clerk"])
+    cancel_turn(team["clerk"])
     steering.confirm(text)
     lifecycle.end_turn(team["clerk"], 1, TurnResult(text="1042."))
     team.run()

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.agents.runner import lifecycle
+from peer.agents.runner.control import cancel_turn
 from peer.agents.turns import outcomes
 from peer.agents.turns.store import Cause
 from peer.knowledge.questions import findings
@@ -103,7 +103,7 @@ def test_interim_reply_that_was_overtaken_does_not_reopen_its_question(office: O
 def test_reply_to_a_cancelled_request_is_no_cause(office: Office) -> None:
     """CAUSE-10."""
     _, question_id = office.await_answer()
-    lifecycle.cancel_turn(office.agent)
+    cancel_turn(office.agent)
     assert office.get_state(office.receive("ben", ANSWER, re=question_id)) is None
 
 

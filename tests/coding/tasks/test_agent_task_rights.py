@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
-from peer.agents.runner.lifecycle import cancel_turn
+from peer.agents.runner.control import cancel_turn
 from peer.agents.turns.limits import compute_remaining_budget, pause_agent, resume_agent
 from peer.coding.tasks.dispatch.candidates import list_candidates
 from peer.coding.tasks.equipment.selection import may_use_personal_files

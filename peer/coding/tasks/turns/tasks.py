@@ -368,7 +368,7 @@ def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaEr
     description = f"{_REFUSAL_HEADING}\n{title}\n{one_line(str(error), 2 * _SUMMARY_CHARS)}"
     cause = Cause("task", subject, "handled", agent.clock.wall_ms(), description)
     if is_repetition and count >= MAX_REPETITIONS:
-        cause = cause._replace(state="held")
+        cause = cause._replace(state="held", request_id=turn.request_id)
     with agent.home.transaction():
         agent.home[TurnStore].save_cause(cause)
 

@@ -19,7 +19,7 @@ from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
 from peer.agents.routines.status import find_agent_problem
 from peer.agents.runner import launcher
-from peer.agents.runner.lifecycle import Cancellation, cancel_turn
+from peer.agents.runner.control import Cancellation, cancel_turn
 from peer.agents.snapshots.changes import format_change
 from peer.agents.status import (
     TurnSummary,
@@ -152,11 +152,10 @@ def _read_event(path: str) -> bytes:
     "agent cancel", examples=["peer agent cancel research", "peer agent cancel books reminder-12"]
 )
 def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row]:
-    """End an agent's turn for good, or remove one of its reminders.
+    """Cancel the request of an agent's turn, or remove one of its reminders.
 
     The turn is the running one, or else the latest that waits for answers or would be repeated.
-    Its sender is told and its tasks are cancelled, but its other actions are not undone. The agent
-    goes on to its other work.
+    `peer request cancel` does the same for a request that you name.
 
     ROUTINE is the name of a reminder or routine that the agent has set; see `peer agent show`.
 
@@ -178,23 +177,22 @@ def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row
     value = {
         "name": name,
         "turn": turn_id,
-        "causes": [describe_cause(agent, cause) for cause in cancellation.requests],
+        "causes": [describe_cause(agent, cause) for cause in cancellation.inputs],
     }
-    warnings = [] if cancellation.is_notified else ["its sender could not be told"]
     lines = _format_cancelled(agent, cancellation)
-    return Result(value, list(lines), warnings, on_shown=lambda: _announce([agent]))
+    return Result(value, list(lines), on_shown=lambda: _announce([agent]))
 
 
 def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[str]:
     turn = cancellation.turn
     yield f"turn {turn.id} of {output.bold(agent.name)} is cancelled, and will not be repeated"
-    for cause in cancellation.requests:
+    for cause in cancellation.inputs:
         yield f"  {one_line(output.sanitize_line(describe_cause(agent, cause)['text']), _WIDTH)}"
     if any(
         entry.text or entry.digest
         for entry in agent.home[JournalStore].list_entries(turn.journal_id)
     ):
-        yield "its actions so far stand, and its questions to others stay open:"
+        yield "its actions so far stand:"
         yield f"  peer agent log {agent.name}"
 
 

@@ -1,0 +1,60 @@
+"""Cancel a request, with the requests that it has started (REQUEST-7, REQUEST-8).
+
+Dropping its inputs stops its turn, withdraws its held calls and cancels its tasks, because each of
+those checks that it still has one. The cancellation then awaits outcomes of the kind `CANCELLING`:
+one for the agent's own work to stop, and one for the confirmation of each agent that it has asked.
+`peer.agents.runner.control` settles them. All functions that write require a transaction.
+"""
+
+from __future__ import annotations
+
+from peer.agents.turns.outcomes import SILENCE, is_asking_agent, list_outcomes
+from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
+from peer.agents.turns.store import CANCELLING, Cause, Request, TurnStore
+from peer.bus.mail.sender import find_message
+from peer.home.local_peer import LocalPeer
+from peer.trust.governance.escalations import compose_automatic
+from soma_protocol.messages import Control, build_item
+from soma_protocol.records import replace
+
+
+def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
+    """Cancel a request, and return the inputs that were unfinished. Nothing is undone."""
+    store = agent.home[TurnStore]
+    now_ms = agent.clock.wall_ms()
+    causes = store.list_request_causes(request.id)
+    inputs = [cause for cause in causes if cause.parent_turn is None and cause.state != "dropped"]
+    unfinished = [cause for cause in inputs if cause.state in UNFINISHED_INPUT_STATES]
+    store.save_request(request._replace(cancelled_at=now_ms))
+    store.delete_reminders(request.id)
+    for cause in inputs:
+        apply_event(agent, cause, "drop")
+    # The text of the request's own outcome names the messages whose senders must be told.
+    subjects = " ".join(cause.subject for cause in unfinished)
+    awaited = Cause(CANCELLING, request.id, "awaited", now_ms, parent_turn=0, request_id=request.id)
+    store.save_cause(awaited._replace(text=subjects))
+    for journal_id in {cause.journal_id for cause in inputs if cause.journal_id}:
+        if store.list_inputs(journal_id):
+            continue  # Another part of a split batch needs its outcomes.
+        drop_outcomes(agent, journal_id)
+        for cause in store.list_journal_causes(journal_id):
+            question = find_message(agent, cause.subject) if cause.kind == SILENCE else None
+            if question is not None and is_asking_agent(agent, question):
+                send_cancellation(agent, question.audience, question.id)
+                store.save_cause(awaited._replace(subject=question.id))
+    return unfinished
+
+
+def drop_outcomes(agent: LocalPeer, journal_id: int) -> None:
+    """Stop waiting for a journal's outcomes, unless it still has an input."""
+    if not agent.home[TurnStore].list_inputs(journal_id):
+        for outcome in list_outcomes(agent, journal_id):
+            apply_event(agent, outcome, "drop")
+
+
+def send_cancellation(peer: LocalPeer, address: str, request_id: str) -> str:
+    """Queue the order that an agent cancel a request of this peer, and return the order's id."""
+    body = Control(action="cancel", request=request_id)
+    item = build_item(replace(compose_automatic(peer, body).head, thread=request_id), body)
+    peer.home.sent.add([item], address, peer.clock.wall_ms())
+    return item.id

@@ -1,0 +1,101 @@
+"""Give each input its request, and order the queued ones (REQUEST-1, REQUEST-3, REQUEST-6).
+
+An input starts a request, unless it is the requester's explicit reply to a message of one, or a
+reminder. All functions that write require a transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import sha256
+
+from peer.agents.turns.store import LINKED, Cause, Request, TurnStore
+from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from peer.trust.policy import is_from_owner
+from soma_protocol import HOUR_MS, canonical, limits
+from soma_protocol.messages import id_of_hash
+
+AGING_STEP_MS = HOUR_MS  # Each such time in the queue raises a request's priority by one level.
+
+
+def derive_request_id(agent_name: str, cause: Cause) -> str:
+    """Return the id of the request that an input starts. It is the same on every machine."""
+    if len(cause.subject) == limits.item_id_chars and cause.subject.isalnum():
+        return cause.subject
+    return id_of_hash(sha256(canonical.encode([agent_name, cause.kind, cause.subject])).hexdigest())
+
+
+def open_request(peer: LocalPeer, cause: Cause) -> Cause:
+    """Return an input with its request, which is stored if it is new. The input is not stored."""
+    if cause.request_id:
+        return cause
+    store = peer.home[TurnStore]
+    request = Request(derive_request_id(peer.name, cause), "", cause.added_at)
+    message = find_message(peer, cause.subject) if request.id == cause.subject else None
+    head = load_readable_head(message) if message else None
+    if message is None or head is None:
+        request = request._replace(routine=cause.routine)
+    elif cause.kind == LINKED:
+        request = request._replace(requester=message.author)
+    elif cause.kind == "message" and (replied := _find_replied_request(peer, message, head.re)):
+        return cause._replace(request_id=replied.id)
+    else:
+        body = canonical.decode(message.data)["body"] if message.kind == "question" else {}
+        request = request._replace(
+            requester=message.author,
+            is_by_owner=is_from_owner(peer, message),
+            parent_id=body.get("parent") or "",
+            goal=body.get("goal") or "",
+            priority=head.priority,
+        )
+    earlier = store.load_requests([request.id]).get(request.id)
+    if earlier and (earlier.is_by_owner or earlier.requester == request.requester):
+        request = request._replace(cancelled_at=earlier.cancelled_at)
+    store.save_request(request)
+    return cause._replace(request_id=request.id)
+
+
+def _find_replied_request(
+    peer: LocalPeer, reply: StoredMessage, item_id: str | None
+) -> Request | None:
+    """Return the request that a reply to an item joins, or None if it starts a new one."""
+    if item_id is None:
+        return None
+    store = peer.home[TurnStore]
+    request = store.find_request(item_id) or store.find_sending_request(item_id)
+    if request is None and (notice := find_message(peer, item_id)) and notice.is_local:
+        head = load_readable_head(notice)  # A notice that no turn has sent names its input.
+        request = store.find_request(head.re) if head and head.re else None
+    if request is None or request.cancelled_at:
+        return None
+    is_owners = request.is_by_owner or not request.requester
+    is_requester = reply.author == request.requester or (is_owners and is_from_owner(peer, reply))
+    return request if is_requester else None
+
+
+def move_input(peer: LocalPeer, cause: Cause, request_id: str) -> Cause:
+    """Store an input as a part of the request whose turn serves it, and return it."""
+    moved = cause._replace(request_id=request_id)
+    if cause.request_id != request_id:
+        peer.home[TurnStore].save_cause(moved)
+        peer.home[TurnStore].remove_empty_request(cause.request_id)
+    return moved
+
+
+def sort_queue(peer: LocalPeer, inputs: Sequence[Cause]) -> list[Cause]:
+    """Return due inputs in the order of their turns. They are given oldest first.
+
+    Priority decides, and waiting raises it. Within one level the owner's requests come first, and
+    then the oldest. A linked cluster's question is always last.
+    """
+    requests = peer.home[TurnStore].load_requests([cause.request_id for cause in inputs])
+    now_ms = peer.clock.wall_ms()
+
+    def rank(cause: Cause) -> tuple[bool, int, bool]:
+        request = requests.get(cause.request_id) or Request("", "", 0)
+        level = request.priority - max(now_ms - cause.added_at, 0) // AGING_STEP_MS
+        return cause.kind == LINKED, level, not request.is_by_owner
+
+    return sorted(inputs, key=rank)
