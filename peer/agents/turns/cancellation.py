@@ -14,7 +14,7 @@ from peer.agents.turns.store import CANCELLING, Cause, Request, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.escalations import compose_automatic
-from soma_protocol.messages import Control, build_item
+from soma_protocol.messages import Control, ControlAction, build_item
 from soma_protocol.records import replace
 
 
@@ -40,7 +40,7 @@ def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
         for cause in store.list_journal_causes(journal_id):
             question = find_message(agent, cause.subject) if cause.kind == SILENCE else None
             if question is not None and is_asking_agent(agent, question):
-                send_cancellation(agent, question.audience, question.id)
+                queue_order(agent, question.audience, question.id, "cancel")
                 store.save_cause(awaited._replace(subject=question.id))
     return unfinished
 
@@ -52,9 +52,9 @@ def drop_outcomes(agent: LocalPeer, journal_id: int) -> None:
             apply_event(agent, outcome, "drop")
 
 
-def send_cancellation(peer: LocalPeer, address: str, request_id: str) -> str:
-    """Queue the order that an agent cancel a request of this peer, and return the order's id."""
-    body = Control(action="cancel", request=request_id)
+def queue_order(peer: LocalPeer, address: str, request_id: str, action: ControlAction) -> str:
+    """Queue an order to an agent about a request of this peer, and return the order's id."""
+    body = Control(action=action, request=request_id)
     item = build_item(replace(compose_automatic(peer, body).head, thread=request_id), body)
     peer.home.sent.add([item], address, peer.clock.wall_ms())
     return item.id

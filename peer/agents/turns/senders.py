@@ -140,6 +140,11 @@ def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]
         yield replace(request, notes=notes)
 
 
+def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
+    """Return the id of the approval for which a sender's messages to an agent wait, or ""."""
+    return next((each.id for each in _list_open_requests(host, agent) if each.agent == sender), "")
+
+
 def list_omissions(agent: LocalPeer) -> Iterator[str]:
     """Yield the agents whose messages and insights an agent does not get, with the fix."""
     senders = _build_filter(agent)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Literal
 
 from peer.agents.turns.requests import open_request
-from peer.agents.turns.store import Cause, CauseState, TurnStore
+from peer.agents.turns.store import CANCELLING, Cause, CauseState, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 
@@ -145,6 +145,8 @@ def activate_cause(peer: LocalPeer, cause: Cause) -> None:
     pending = open_request(peer, cause._replace(state="pending"))
     if store.load_requests([pending.request_id])[pending.request_id].cancelled_at:
         apply_event(peer, pending, "drop")  # The cancellation has overtaken it.
+        notice = Cause(CANCELLING, pending.request_id, "awaited", cause.added_at, cause.subject)
+        store.save_cause(notice._replace(parent_turn=0, request_id=pending.request_id))
     elif cause.depth >= MAX_CHAIN_TURNS:
         apply_event(peer, pending, "hold")
     else:

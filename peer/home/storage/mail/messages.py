@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from peer.home.extension_points import list_hooks
 from peer.home.storage.database import Store, make_placeholders
@@ -310,6 +310,12 @@ class MessageStore(Store):
             for message in self._select_visible(f"item.row_id IN ({placeholders})", *row_ids)
         }
         return [messages[row_id] for row_id in row_ids if row_id in messages]
+
+    def get_many(self, ids: Iterable[str]) -> dict[str, StoredMessage]:
+        """Return the items among some full ids that still have their content, by their id."""
+        listed = canonical.encode(sorted(ids)).decode()
+        messages = self._select_visible("item.id IN (SELECT value FROM json_each(?))", listed)
+        return {each.id: each for each in messages if each.has_content and each.understood}
 
     def list_unacknowledged(self) -> list[StoredMessage]:
         """Return the outgoing messages that have no receipt or have expired, oldest first."""

@@ -1,0 +1,354 @@
+"""List the requests of all of a user's machines (REQUEST-4).
+
+An agent of this machine is read from its database, and any other from its copy. A message that its
+agent has not stored yet is a queued request too, or a machine that is off would hide work. An agent
+sees its own requests, and the state of those that it has started.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from itertools import takewhile
+from typing import NamedTuple
+
+from peer.agents.peers import open_host
+from peer.agents.requests.records import TeamRecords
+from peer.agents.requests.summaries import (
+    RequestSummary,
+    SummaryStore,
+    Wait,
+    format_time,
+    get_title,
+    summarize_requests,
+)
+from peer.agents.turns.causes import is_passive, list_replies
+from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.senders import find_approval_id
+from peer.agents.turns.states import FINISHED_STATES, RequestState
+from peer.agents.turns.store import Request, TurnStore
+from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.agent_facts import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.text import one_line
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.records import replace
+
+__all__ = ["Board", "RequestSummary", "Wait", "find_request", "load_board"]
+
+MIN_PREFIX_CHARS = 4
+MAX_UNSTORED = 500  # Of the questions to one agent.
+_MAX_GENERATIONS = 24
+
+
+class Board(NamedTuple):
+    """Some requests, oldest first, with a sentence for each gap in this machine's knowledge."""
+
+    requests: list[RequestSummary]
+    gaps: list[str]
+
+
+def load_board(
+    viewer: LocalPeer, *, agent: str = "", goal: str = "", include_finished: bool = False
+) -> Board:
+    """Return the requests that are open or have failed.
+
+    Args:
+        viewer: The user's peer on this machine, or an agent.
+        agent: The name of the only agent to list, or "".
+        goal: The id of the only goal to list, or "".
+        include_finished: Whether to add those that are done or cancelled.
+    """
+
+    def select(peer: LocalPeer) -> list[str]:
+        return peer.home[SummaryStore].list_ids(include_finished=include_finished)
+
+    with _open_view(viewer) as view:
+        requests = view.read_stored(select)
+        requests = view.complete([*requests, *view.list_unstored(requests)])
+        gaps = [text for name, text in view.gaps.items() if agent in ("", name)]
+    selected = [
+        request
+        for request in requests
+        if include_finished or request.state not in FINISHED_STATES
+        if agent in ("", request.agent) and goal in ("", request.goal)
+    ]
+    return Board(sorted(selected, key=lambda request: request.created_at), gaps)
+
+
+def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
+    """Return the request whose id, or that of one of its inputs, begins with a prefix.
+
+    If several agents have it, as they do a critical alert, an open one is preferred.
+
+    Raises:
+        NotFoundError: The viewer can see no such request.
+        UsageError: The prefix is too short or ambiguous.
+    """
+    prefix = prefix.strip().lower()
+    if len(prefix) < MIN_PREFIX_CHARS:
+        raise UsageError(f"give at least {MIN_PREFIX_CHARS} characters of the request's ID")
+    with _open_view(viewer) as view:
+        matches = view.read_stored(lambda peer: peer.home[SummaryStore].match_ids(prefix))
+        matches = view.complete(matches or view.find_unstored(prefix))
+    if len({request.id for request in matches}) > 1:
+        raise UsageError(f"several requests begin with {prefix}", "give more of the ID")
+    if not matches:
+        raise NotFoundError(
+            f"there is no request {one_line(prefix, 30)}", "see `peer request list --all`"
+        )
+    return min(matches, key=lambda request: request.state in FINISHED_STATES)
+
+
+@contextmanager
+def _open_view(viewer: LocalPeer) -> Iterator[_View]:
+    with ExitStack() as stack:
+        host = viewer
+        if is_agent_home(viewer.home):
+            with suppress(HomeError):  # It then knows only its own database.
+                host = stack.enter_context(open_host(viewer))
+        yield _View(viewer, stack.enter_context(closing(TeamRecords(host))))
+
+
+class _View:
+    """The requests that one peer may see.
+
+    Attributes:
+        gaps: A sentence for each agent whose records are missing, by its name.
+    """
+
+    def __init__(self, viewer: LocalPeer, records: TeamRecords) -> None:
+        self._viewer = viewer
+        self._records = records
+        self._is_agent = is_agent_home(viewer.home)
+        self._names = [name for name in records.agents if name != viewer.name]
+        self.gaps: dict[str, str] = {}
+
+    def read_stored(self, select: Callable[[LocalPeer], Sequence[str]]) -> list[RequestSummary]:
+        """Return the visible ones among the requests whose ids a query selects in each agent."""
+        viewer = self._viewer
+        requests = []
+        if self._is_agent:
+            requests += summarize_requests(viewer, select(viewer), is_for_agent=True)
+        for name in self._names:
+            stored = self._records.read(name, partial(self._read_agent, select))
+            if stored is None and not self._is_agent:
+                self.gaps[name] = (
+                    f"This machine has no readable records of {name}, so some of its requests may "
+                    f"be missing; see `peer agent list`."
+                )
+            requests += stored or ()
+        return requests
+
+    def _read_agent(
+        self, select: Callable[[LocalPeer], Sequence[str]], agent: LocalPeer
+    ) -> list[RequestSummary]:
+        requests = summarize_requests(agent, select(agent))
+        if self._is_agent:
+            started = [request for request in requests if request.sender == self._viewer.name]
+            return [_hide_details(request) for request in started]
+        return [self._name_approval(agent, request) for request in requests]
+
+    def _name_approval(self, agent: LocalPeer, request: RequestSummary) -> RequestSummary:
+        if all(wait.id for wait in request.waiting_for):
+            return request
+        approval_id = find_approval_id(self._records.host, agent, request.sender)
+        waits = (replace(wait, id=wait.id or approval_id) for wait in request.waiting_for)
+        return replace(request, waiting_for=tuple(waits))
+
+    def list_unstored(self, stored: Sequence[RequestSummary]) -> Iterator[RequestSummary]:
+        """Yield the messages to agents that are not requests in the records yet."""
+        viewer = self._viewer
+        known_ids = {request.id for request in stored}
+        for request in stored:
+            asked = [wait.id for wait in request.waiting_for if wait.kind == "request"]
+            asked = [item_id for item_id in asked if item_id not in known_ids]
+            is_visible = not self._is_agent or request.agent == viewer.name
+            if asked and is_visible:
+                describe = partial(self._describe_asked, asked)
+                is_own = request.agent == viewer.name
+                unstored = (
+                    describe(viewer) if is_own else self._records.read(request.agent, describe)
+                )
+                yield from unstored or ()
+        if not self._is_agent:
+            messages = [message for name in self._names for message in self._list_new_mail(name)]
+            yield from (self._describe_message(viewer, message) for message in messages)
+
+    def _describe_asked(self, ids: Sequence[str], sender: LocalPeer) -> list[RequestSummary]:
+        questions = sender.home.messages.get_many(ids).values()
+        return [
+            self._describe_message(sender, question)
+            for question in questions
+            if not self._is_stored(sender.short_name(question.audience), question.id)
+        ]
+
+    def _is_stored(self, name: str, item_id: str) -> bool:
+        def find(agent: LocalPeer) -> bool:
+            return agent.home[TurnStore].find_cause("message", item_id) is not None
+
+        return bool(self._records.read(name, find))
+
+    def _list_new_mail(self, name: str) -> list[StoredMessage]:
+        """Return the user's questions after the last that an agent has, and unreceived notes."""
+        home, address = self._viewer.home, self._viewer.full_address(name)
+        asked = home[SummaryStore].list_asked_row_ids(address, MAX_UNSTORED)
+        new = list(takewhile(lambda row: not self._is_stored(name, row[1]), asked))
+        if len(new) == MAX_UNSTORED and name not in self.gaps:
+            self.gaps[name] = f"Only the last {MAX_UNSTORED} questions to {name} are listed."
+        notes = [
+            message
+            for message in home.messages.list_unacknowledged()
+            if (message.audience, message.kind) == (address, "note")
+            if (head := load_readable_head(message)) and not is_passive(message, head)
+            if not self._is_stored(name, message.id)
+        ]
+        messages = [*home.messages.get_by_row_ids([row[0] for row in new]), *notes]
+        return [message for message in messages if message.has_content and not message.auto]
+
+    def find_unstored(self, prefix: str) -> list[RequestSummary]:
+        """Return the viewer's own message to an agent as a request, if its id has a prefix."""
+        viewer = self._viewer
+        message = find_message(viewer, prefix)
+        if message is None or not message.is_local or message.kind not in ("question", "note"):
+            return []
+        is_to_agent = get_authorization(viewer).get_host(viewer.short_name(message.audience))
+        return [self._describe_message(viewer, message)] if is_to_agent else []
+
+    def _describe_message(self, sender: LocalPeer, message: StoredMessage) -> RequestSummary:
+        """Return a request of which only its sender's records are here."""
+        name = sender.short_name(message.audience)
+        body = canonical.decode(message.data).get("body") or {}
+        state, reason = _derive_sent_state(sender, message)
+        if state == "queued" and not reason:
+            stored = self._records.read(name, lambda peer: [_find_stored(peer, message.id)])
+            if stored and stored[0] and stored[0].cancelled_at:
+                state = "cancelled"  # The cancellation has overtaken it.
+            else:
+                reason = f"{name} has not {'started it' if stored else 'answered'} yet"
+        return RequestSummary(
+            id=message.id,
+            agent=name,
+            sender=sender.name,
+            title=get_title(message),
+            state=state,
+            created_at=format_time(message.stored_at),
+            updated_at=format_time(message.stored_at),
+            parent=str(body.get("parent") or "") or None,
+            reason=reason,
+            goal=str(body.get("goal") or "") or None,
+            priority=head.priority if (head := load_readable_head(message)) else 2,
+        )
+
+    def complete(self, requests: Sequence[RequestSummary]) -> list[RequestSummary]:
+        """Add the descendants' costs, the viewer's orders, and the reasons for queueing."""
+        agents = {request.id: request.agent for request in requests}
+        costs = {} if self._is_agent else self._sum_descendants(agents)
+        ordered_ids = self._viewer.home[SummaryStore].list_ordered_ids(agents)
+        queued = {request.agent for request in requests if request.state == "queued"}
+        obstacles = {name: self._find_obstacle(name) for name in queued}
+        completed = []
+        for request in requests:
+            changes: dict[str, object] = {}
+            if request.id in costs:
+                changes["cost"] = round(request.cost + costs[request.id] / 1e6, 6)
+            # Any peer can name a parent, but only that request's agent can start a child for it.
+            if request.parent and agents.get(request.parent, request.sender) != request.sender:
+                changes["parent"] = None
+            if request.state == "queued" and obstacles[request.agent]:
+                changes["reason"] = obstacles[request.agent]
+            if request.id in ordered_ids and request.state not in FINISHED_STATES:
+                changes |= _apply_orders(self._viewer, request.id)
+            completed.append(replace(request, **changes) if changes else request)
+        return completed
+
+    def _sum_descendants(self, agents: dict[str, str]) -> dict[str, int]:
+        """Return the micro-USD of the descendants of requests, given their agents by id."""
+        agents = dict(agents)
+        parents: dict[str, str] = {}
+        own_costs: dict[str, int] = {}
+        generation = list(agents)
+        for _ in range(_MAX_GENERATIONS):
+            children = [
+                (name, *row)
+                for name in (self._names if generation else ())
+                for row in self._records.read(name, partial(_list_children, generation)) or ()
+            ]
+            generation = [child[1] for child in children if child[1] not in agents]
+            for name, child_id, parent_id, requester, micro_usd in children:
+                agents.setdefault(child_id, name)
+                if requester == self._viewer.full_address(agents[parent_id]):
+                    parents[child_id], own_costs[child_id] = parent_id, micro_usd
+        totals: dict[str, int] = {}
+        for child_id, micro_usd in own_costs.items():
+            ancestors = [child_id]
+            while (parent := parents.get(ancestors[-1])) and parent not in ancestors:
+                ancestors.append(parent)
+                totals[parent] = totals.get(parent, 0) + micro_usd
+        return totals
+
+    def _find_obstacle(self, name: str) -> str:
+        """Return why an agent takes no turns, or ""."""
+        host = self._records.host
+        authorization = get_authorization(host)
+        if authorization.get_halts_for(host.full_address(name)):
+            return "a halt is in effect"
+        if name == self._viewer.name:
+            reason = find_obstacle(self._viewer)
+        elif (machine := authorization.get_host(name)) == host.name:
+            reason = self._records.read(name, find_obstacle) or ""
+        elif (neighbour := host.home.neighbours.all().get(name)) is None:
+            return ""
+        elif neighbour.state in ("suspect", "dead"):
+            reason = f"{machine} has stopped writing its heartbeat"
+        else:
+            reason = str(json.loads(neighbour.agent or "{}").get("reason") or "")
+        return reason and f"{name} takes no turns: {reason}"
+
+
+def _find_stored(agent: LocalPeer, request_id: str) -> Request | None:
+    return agent.home[TurnStore].find_request(request_id)
+
+
+def _list_children(ids: Sequence[str], agent: LocalPeer) -> list[tuple[str, str, str, int]]:
+    return agent.home[SummaryStore].list_children(ids)
+
+
+def _hide_details(request: RequestSummary) -> RequestSummary:
+    """Return a request as its requester may see it: without the other agent's errors and calls."""
+    waits = (
+        Wait(wait.kind, "", wait.since, f"its own {wait.kind}") for wait in request.waiting_for
+    )
+    return replace(request, reason="", waiting_for=tuple(waits))
+
+
+def _derive_sent_state(sender: LocalPeer, message: StoredMessage) -> tuple[RequestState, str]:
+    """Return the state of a request and the reason for it, by the replies to its message."""
+    if message.cancelled_at:
+        return "cancelled", ""
+    if message.state in ("dropped", "expired"):
+        return "failed", "it was not delivered"
+    if message.state == "held":
+        return "queued", "a steward must approve it first"
+    for reply in reversed(list_replies(sender, message)):
+        head = load_readable_head(reply)
+        if reply.author == message.audience and head and not head.is_interim:
+            body = canonical.decode(reply.data).get("body") or {}
+            return "cancelled" if body.get("is_cancellation") else "done", ""
+    return "queued", ""
+
+
+def _apply_orders(viewer: LocalPeer, request_id: str) -> dict[str, object]:
+    """Return the fields that the viewer's cancellation changes, since a copy may be older."""
+    orders = viewer.home[TurnStore].list_orders(request_id)
+    order = next((order for order in reversed(orders) if order.action == "cancel"), None)
+    if order is None or order.result is None:
+        return {"is_cancelling": True} if order else {}
+    if json.loads(order.result).get("is_applied"):
+        return {"state": "cancelled", "waiting_for": (), "reason": "", "is_cancelling": False}
+    return {}

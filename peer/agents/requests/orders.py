@@ -1,0 +1,109 @@
+"""Cancel or retry a request, on whichever machine its agent runs (REQUEST-7, REQUEST-9).
+
+The user's order changes a local agent's database at once, so it needs no shared folder. Any other
+order is a `control` message, which `peer.agents.runner.control` obeys.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from typing import Literal, NamedTuple
+
+from peer.agents.journal.replay import find_calling_turn
+from peer.agents.requests.board import find_request
+from peer.agents.requests.summaries import RequestSummary
+from peer.agents.runner.control import control_request
+from peer.agents.status import open_local_agents
+from peer.agents.turns.cancellation import queue_order
+from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.store import Request, TurnStore
+from peer.bus.mail.cancel import cancel_message
+from peer.bus.mail.send import send_items
+from peer.bus.mail.sender import find_message
+from peer.home.agent_facts import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.messages import Control, ControlResult
+
+OrderAction = Literal["cancel", "retry"]
+
+
+class Order(NamedTuple):
+    """An order about a request.
+
+    Attributes:
+        request: The request as it was before.
+        result: Its agent's reply, or None until that has come.
+        message_id: The id of the `control`, or "" if none was needed.
+    """
+
+    request: RequestSummary
+    action: OrderAction
+    result: ControlResult | None
+    message_id: str = ""
+
+
+def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
+    """Order a request's cancellation or retry, without waiting for another machine.
+
+    Args:
+        viewer: The user's peer, or an agent.
+        prefix: The start of the request's id.
+        action: `cancel` or `retry`.
+
+    Raises:
+        NotFoundError: The viewer can see no such request.
+        UsageError: The prefix is ambiguous, or the request is the one that the caller serves.
+        HumanNeededError: The caller is an agent, and somebody else has asked for the request.
+    """
+    request = find_request(viewer, prefix)
+    message = find_message(viewer, request.id)
+    if message and message.is_local and message.state in ("held", "dropped", "expired"):
+        if action == "retry":
+            raise UsageError(f"request {request.id[:8]} was not delivered", "send it again")
+        cancel_message(viewer.home, message.id, viewer.clock.wall_ms())
+        text = f"request {request.id[:8]} is cancelled"
+        return Order(request, action, ControlResult(is_applied=True, text=text))
+    if is_agent_home(viewer.home):
+        return _give_agents_order(viewer, request, action)
+    if get_authorization(viewer).get_host(request.agent) == viewer.name:
+        [agent] = open_local_agents(viewer, viewer.folder, request.agent)
+        with closing(agent.home), agent.home.transaction():
+            collect_causes(agent)
+            unstored = Request(request.id, viewer.address, agent.clock.wall_ms(), is_by_owner=True)
+            stored = agent.home[TurnStore].find_request(request.id) or unstored
+            return Order(request, action, control_request(agent, stored, action))
+    body = Control(action=action, request=request.id)
+    sent = send_items(viewer, [request.agent], [body], thread=request.id, priority=1)
+    return Order(request, action, None, sent.ids[0])
+
+
+def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> Order:
+    """Let an agent control what it has started, and its own work for whoever is asking now."""
+    store = agent.home[TurnStore]
+    turn = find_calling_turn(agent)
+    with agent.home.transaction():
+        if request.agent != agent.name:
+            order_id = queue_order(agent, agent.full_address(request.agent), request.id, action)
+            return Order(request, action, None, order_id)
+        stored = store.load_requests([request.id])[request.id]
+        served = store.find_request(turn.request_id) if turn else None
+        if served and served.id == stored.id:
+            raise UsageError("this turn serves that request", "end the turn with your final text")
+        if served and not (served.is_by_owner or stored.requester == served.requester != ""):
+            raise HumanNeededError(
+                f"only the owner or its requester can {action} request {request.id[:8]}"
+            )
+        return Order(request, action, control_request(agent, stored, action, is_by_user=not turn))
+
+
+def update_order(viewer: LocalPeer, order: Order) -> Order:
+    """Return an order with its result, if that has been received."""
+    for sent in viewer.home[TurnStore].list_orders(order.request.id) if order.message_id else ():
+        if sent.id == order.message_id and sent.result:
+            fields = json.loads(sent.result)
+            result = ControlResult(is_applied=fields["is_applied"], text=fields["text"])
+            return order._replace(result=result)
+    return order

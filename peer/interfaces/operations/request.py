@@ -1,0 +1,214 @@
+"""`peer request`: see what is open on all machines, and cancel or retry it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Annotated
+
+from peer.agents.replication.receive import refresh_copies
+from peer.agents.requests.board import find_request, load_board
+from peer.agents.requests.summaries import RequestSummary
+from peer.home.agent_facts import is_agent_home
+from peer.home.caller import get_agent_name
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_minute, format_usd
+from peer.home.untrusted import quote_untrusted
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.terminal import truncate_line, wrap_line
+from peer.interfaces.operation import Note, Result, operation
+from peer.interfaces.parameters import Id, Param
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, TimedOutError
+
+CONFIRMATION_TIMEOUT_MS = 8_000
+_POLL_INTERVAL_MS = 250
+_WIDTH = 80
+_MAX_DEPTH = 6  # Deeper children are not indented further.
+
+
+@operation(
+    "request list",
+    callers=("agent",),
+    is_query=True,
+    examples=["peer request list", "peer request list clerk --all"],
+)
+def list_requests(
+    peer: LocalPeer,
+    agent: str | None = None,
+    *,
+    include_finished: Annotated[bool, Param("--all")] = False,
+    goal: Annotated[str, Param(metavar="ID")] = "",
+) -> Result[Sequence[RequestSummary]]:
+    """List the open and failed requests of all your machines.
+
+    Each says what it waits for. An agent sees its own requests, and those that it has started.
+
+    Args:
+        include_finished: Also list those that are done or cancelled.
+        goal: List only those for this goal of the charter.
+    """
+    _prepare_view(peer)
+    board = load_board(peer, agent=agent or "", goal=goal, include_finished=include_finished)
+    authorization = get_authorization(peer)
+    if agent and not (board.requests or authorization.get_host(agent)):
+        raise NotFoundError(f"there is no agent named {agent[:40]}", "see `peer agent list`")
+    if goal and not board.requests and all(each.id != goal for each in authorization.policy.goals):
+        raise NotFoundError(f"the charter has no goal {goal[:40]!r}", "see `peer charter show`")
+    empty = "No requests" if include_finished else "No open requests"
+    lines = _format_board(board.requests) if board.requests else [empty]
+    return Result(board.requests, _quote_for_agent(peer, iter(lines)), board.gaps)
+
+
+@operation("request show", callers=("agent",), is_query=True, examples=["peer request show k3va"])
+def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
+    """Show a request, with what it waits for and what it has led to.
+
+    To add to it, or to correct it, use `peer message reply ID TEXT`.
+    """
+    _prepare_view(peer)
+    request = find_request(peer, id)
+    return Result(request, _quote_for_agent(peer, _format_details(request)))
+
+
+@operation("request cancel", callers=("agent", "form"), examples=["peer request cancel k3vab2c7"])
+def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
+    """Cancel a request, with the requests and tasks that it has started.
+
+    Its turn stops, and its approvals and reminders are withdrawn. Nothing is undone. If a machine
+    does not confirm within seconds, the cancellation stays pending, and the exit code is 4.
+
+    Raises:
+        NotFoundError: The ID is unknown.
+        SomaError: The request is done.
+    """
+    return _give_order(peer, id, is_cancellation=True)
+
+
+@operation("request retry", callers=("agent", "form"), examples=["peer request retry k3vab2c7"])
+def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
+    """Queue a failed request again.
+
+    The changes that it has already made are not repeated.
+
+    Raises:
+        NotFoundError: The ID is unknown.
+        SomaError: The request has not failed.
+    """
+    return _give_order(peer, id, is_cancellation=False)
+
+
+def _prepare_view(peer: LocalPeer) -> None:
+    if not is_agent_home(peer.home) and (peer.caller.is_agent or get_agent_name(peer.caller)):
+        raise HumanNeededError("only the user can see the requests of the user's agents")
+    refresh_copies(peer)
+
+
+def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Result[RequestSummary]:
+    from peer.agents.requests.orders import give_order, update_order
+
+    _prepare_view(peer)
+    order = give_order(peer, prefix, "cancel" if is_cancellation else "retry")
+    is_patient = not is_agent_home(peer.home)  # An agent hears of the result in a continuation.
+    deadline_ms = peer.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS * is_patient
+    for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
+        if order.result is None or order.result.is_applied:
+            _exchange_mail(peer)
+        order = update_order(peer, order)
+        request = find_request(peer, order.request.id)
+        if order.result and not order.result.is_applied:
+            raise SomaError(output.sanitize_line(order.result.text))
+        if order.result and not request.is_cancelling:
+            return Result(request, [Note(output.sanitize_line(order.result.text))])
+        if peer.clock.monotonic_ms() >= deadline_ms:
+            break
+        sleep_ms(_POLL_INTERVAL_MS)
+    awaited = [wait.text for wait in request.waiting_for if order.result]
+    problem = (
+        f"the {'cancellation' if is_cancellation else 'retry'} of request {request.id[:8]} is"
+        f" pending: it waits for {', and '.join(awaited) or f'{request.agent} to confirm it'}"
+    )
+    if not is_patient:
+        return Result(request, [Note(problem)])
+    error = TimedOutError(output.sanitize_line(problem), "watch it with `peer request list`")
+    return Result(request, [], error=error)
+
+
+def _exchange_mail(peer: LocalPeer) -> None:
+    from peer.service.tick.agents import tick_unattended_agents
+    from peer.service.tick.receiving import receive_only
+
+    if not is_agent_home(peer.home):
+        with suppress(SomaError):  # The next scheduled tick does it.
+            tick_unattended_agents(peer)
+            receive_only(peer)
+
+
+def _quote_for_agent(peer: LocalPeer, lines: Iterator[str]) -> Iterator[str]:
+    return map(quote_untrusted, lines) if is_agent_home(peer.home) else lines
+
+
+def _format_board(requests: Sequence[RequestSummary]) -> Iterator[str]:
+    """Yield the requests by goal, each child below its parent."""
+    goals = sorted({request.goal or "" for request in requests}, key=lambda goal: (not goal, goal))
+    for goal in goals:
+        group = [request for request in requests if (request.goal or "") == goal]
+        if goals != [""]:
+            yield output.bold(f"Goal {output.sanitize_line(goal)}" if goal else "Without a goal")
+        for depth, request in _walk(group):
+            yield from _format_entry(request, "  " * min(depth, _MAX_DEPTH))
+
+
+def _walk(requests: Sequence[RequestSummary]) -> Iterator[tuple[int, RequestSummary]]:
+    """Yield each request once with its depth, even if another machine has forged a cycle."""
+    ids = {request.id for request in requests}
+    children: dict[str | None, list[RequestSummary]] = {}
+    for request in requests:
+        children.setdefault(request.parent, []).append(request)
+    seen = set()
+    stack = [(0, each) for each in sorted(requests, key=lambda each: each.parent in ids)][::-1]
+    while stack:
+        depth, request = stack.pop()
+        if (request.agent, request.id) not in seen:
+            seen.add((request.agent, request.id))
+            yield depth, request
+            stack += [(depth + 1, child) for child in reversed(children.get(request.id, ()))]
+
+
+def _format_entry(request: RequestSummary, indent: str) -> Iterator[str]:
+    state = "cancelling" if request.is_cancelling else request.state
+    title = output.sanitize_line(f"{request.agent}: {request.title}")
+    line = f"{indent}{output.sanitize_line(request.id[: output.ID_CHARS])}  {state:<7}  {title}"
+    yield truncate_line(line, output.get_terminal_width() or _WIDTH)
+    yield from _format_waits(request, indent + " " * (output.ID_CHARS + 2))
+
+
+def _format_waits(request: RequestSummary, indent: str) -> Iterator[str]:
+    texts = [request.reason] if request.reason else []
+    for wait in request.waiting_for:
+        name = wait.id if wait.kind == "reminder" else wait.id[: output.ID_CHARS]
+        label = f" ({name})" if name else ""
+        texts.append(f"waits for {wait.text}{label}, since {format_minute(wait.since)} UTC")
+    width = (output.get_terminal_width() or _WIDTH) - len(indent)
+    for text in texts:
+        yield from (indent + line for line in wrap_line(output.sanitize_line(text), width))
+
+
+def _format_details(request: RequestSummary) -> Iterator[str]:
+    state = "cancelling" if request.is_cancelling else request.state
+    yield f"{output.sanitize_line(request.id)}  {output.bold(state)}"
+    yield from wrap_line(output.sanitize_line(request.title), _WIDTH)
+    facts = {
+        "agent": request.agent,
+        "from": request.sender,
+        "routine": request.routine,
+        "parent": (request.parent or "")[: output.ID_CHARS],
+        "goal": request.goal,
+        "priority": "" if request.priority == 2 else str(request.priority),
+        "created": f"{format_minute(request.created_at)} UTC",
+        "updated": f"{format_minute(request.updated_at)} UTC",
+        "cost": format_usd(request.cost) if request.cost else "",
+    }
+    yield from (f"  {name:<9}{output.sanitize_line(fact)}" for name, fact in facts.items() if fact)
+    yield from _format_waits(request, "")
