@@ -69,8 +69,8 @@ class AgentSummary(JsonModel):
         reason: Why it takes no turns, or "".
         last_turn_at: The start of its latest turn, or None.
         daily_cost: The cost of its last 24 hours.
-        failed_causes: The number of causes that it has set aside after repeated failures.
-        held_causes: The number of causes that would continue a chain of turns beyond the limit.
+        open_requests: The number of its requests that are neither done nor cancelled.
+        failed_requests: The number of those that were set aside, or stopped as a loop.
         waiting_messages: The number of messages that wait for a turn.
         open_questions: The number of questions to it that it has not settled.
         stalled_routines: The routines that cannot run, each with the reason, or "".
@@ -99,8 +99,8 @@ class AgentSummary(JsonModel):
     last_turn_at: str | None
     last_turn_cost: float
     daily_cost: float
-    failed_causes: int
-    held_causes: int
+    open_requests: int
+    failed_requests: int
     waiting_messages: int = 0
     open_questions: int = 0
     stalled_routines: str = ""

@@ -174,7 +174,6 @@ def _summarize_pending_actions(db: Database) -> str:
         " UNION ALL SELECT count(*), total(rowid + unicode(id)) FROM approval WHERE state = 'open'"
         " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
         " total(length(json_extract(agent, '$.reason')))"
-        " + total(json_extract(agent, '$.failed_causes'))"
-        " + total(json_extract(agent, '$.held_causes')) FROM neighbour WHERE agent <> ''"
+        " + total(json_extract(agent, '$.failed_requests')) FROM neighbour WHERE agent <> ''"
     )
     return " ".join(f"{count}:{total:.0f}" for count, total in rows)

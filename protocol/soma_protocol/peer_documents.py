@@ -279,8 +279,8 @@ class AgentStatus:
         task: The id of its newest open task.
         last_turn_at: The start of its latest turn.
         daily_cost: The cost of its last 24 hours.
-        failed_causes: The number of causes that it has set aside after repeated failures.
-        held_causes: The number of causes that would continue a chain of turns beyond the limit.
+        open_requests: The number of its requests that are neither done nor cancelled.
+        failed_requests: The number of those that were set aside, or stopped as a loop.
         waiting_messages: The number of messages that wait for a turn.
         open_questions: The number of questions to it that it has not settled.
         stalled_routines: The routines that cannot run, each with the reason.
@@ -297,8 +297,8 @@ class AgentStatus:
     last_turn_at: Millis | None = None
     last_turn_cost: Count = 0
     daily_cost: Count = 0
-    failed_causes: Count = 0
-    held_causes: Count = 0
+    open_requests: Count = 0
+    failed_requests: Count = 0
     waiting_messages: Count = 0
     open_questions: Count = 0
     stalled_routines: Line | None = None

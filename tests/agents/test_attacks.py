@@ -115,7 +115,7 @@ def test_error_in_a_briefing_fails_the_turn_and_not_the_tick(make_team, monkeypa
         team.clock.advance(HOUR_MS)
         team.network.tick("reader")
         launcher.start_turn(team["reader"])
-    assert build_agent_status(team["reader"]).failed_causes == 1
+    assert build_agent_status(team["reader"]).failed_requests == 1
 
 
 def test_secret_in_a_failed_turn_reaches_neither_the_heartbeat_nor_the_log(make_team) -> None:

@@ -155,7 +155,7 @@ def test_exit_code_75_pauses_the_agent_and_sets_nothing_aside(laptop: Account) -
     laptop.run(["send", "limited", "Hello", "--wait", "answer", "--timeout", "0.1"])
     wait_until(lambda: laptop("agent", "list", "--json").json[0]["state"] == "paused")
     [agent] = laptop("agent", "list", "--json").json
-    assert ("quota" in agent["reason"], agent["failed_causes"]) == (True, 0)
+    assert ("quota" in agent["reason"], agent["failed_requests"]) == (True, 0)
 
 
 def test_guest_starts_no_turn_and_its_text_reaches_none(laptop: Account, tmp_path: Path) -> None:

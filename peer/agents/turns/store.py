@@ -293,6 +293,10 @@ class TurnStore(Store):
         rows = self._db.read(f"{_SELECT_CAUSE} WHERE journal_id = ? ORDER BY row_id", journal_id)
         return [Cause(*row) for row in rows]
 
+    def count_open_requests(self) -> int:
+        """Count the requests that are neither done nor cancelled."""
+        return int(self._db.read_cached(f"SELECT count(*) FROM ({OPEN_REQUEST_IDS})")[0][0])
+
     def count_open_questions(self) -> int:
         """Count the questions to the agent that it has not settled."""
         return self._db.read_int(

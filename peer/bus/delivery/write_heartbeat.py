@@ -76,7 +76,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
 def _get_agent_needs(heartbeat: dict[str, Any]) -> list[object]:
     """Return the fields of an agent's status on which its teammates or its user must act."""
     status = heartbeat.get("agent") or {}
-    return [status.get(name) for name in ("role", "reason", "failed_causes", "held_causes")]
+    return [status.get(name) for name in ("role", "reason", "failed_requests")]
 
 
 def _may_be_admitter(peer: LocalPeer) -> bool:

@@ -17,6 +17,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.text import format_count, format_usd, one_line
 from peer.interfaces.chat import drafts, operation_commands
 from peer.interfaces.conversation import control_agents, describe_sent
+from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
@@ -193,8 +194,8 @@ def _describe_agent(agent: AgentSummary) -> str:
     lines = [f"{agent.name} on {agent.machine}: {agent.state}"]
     if agent.reason:
         lines.append(one_line(agent.reason, _MAX_STATUS_LINE_CHARS))
-    if agent.waiting_messages:
-        lines.append(format_count(agent.waiting_messages, "message waits", "messages wait"))
+    if counts := format_request_counts([agent]):
+        lines.append(f"/requests: {counts}")
     if agent.daily_cost:
         lines.append(f"{format_usd(agent.daily_cost)} in 24 hours")
     return "\n".join(lines)

@@ -38,7 +38,7 @@ _ADMISSION_MS = 60_000  # For `peer agent add` to admit the agent that it has ju
 # Mail is listed separately. A scan follows a tick, so something does sync this machine.
 _SKIPPED_KINDS = ("agent_message", "not_syncing")
 _URGENT_KINDS = ("health_check", "message", "revoked_key", "tick_failed")
-_AGENT_KINDS = ("failed_turns", "long_chain", "paused_agent")  # Their subject is an agent.
+_AGENT_KINDS = ("failed_request", "paused_agent")  # Their subject is an agent.
 
 
 def open_agents(peer: LocalPeer, stack: ExitStack) -> list[LocalPeer]:

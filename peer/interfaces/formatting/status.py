@@ -116,8 +116,8 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield format_fact("", status.last_tick_error)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
-    if backlog := _format_backlog(status.agents):
-        yield format_fact("agents", backlog)
+    if counts := format_request_counts(status.agents):
+        yield format_fact("requests", f"{counts}: `peer request list`")
     for index, line in enumerate(_format_missing_copies(status.agents)):
         yield format_fact("" if index else "copies", line)
     yield from added["work"] + added["charter"]
@@ -185,15 +185,14 @@ def _format_message_counts(status: Status) -> str:
     return f"{unread}, {outgoing}"
 
 
-def _format_backlog(agents: Sequence[AgentSummary]) -> str:
-    """Format the numbers of messages and questions that some agents have yet to handle, or ""."""
-    waiting = sum(agent.waiting_messages for agent in agents)
-    questions = sum(agent.open_questions for agent in agents)
-    counts = [
-        f"{format_count(waiting, 'message')} waiting" if waiting else "",
-        f"{format_count(questions, 'question')} unanswered" if questions else "",
-    ]
-    return ", ".join(filter(None, counts))
+def format_request_counts(agents: Sequence[AgentSummary]) -> str:
+    """Format the numbers of some agents' open and failed requests, or return "" if none is open."""
+    count = sum(agent.open_requests for agent in agents)
+    failed_count = sum(agent.failed_requests for agent in agents)
+    if failed_count:
+        others = f", {count - failed_count} more open" if count > failed_count else ""
+        return f"{failed_count} failed{others}"
+    return f"{count} open" if count else ""
 
 
 def _format_missing_copies(agents: Sequence[AgentSummary]) -> Iterator[str]:
@@ -221,8 +220,7 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: i
             agent.state,
             format_minute(agent.last_turn_at or "never"),
             format_usd(agent.last_turn_cost) if agent.last_turn_at else "",
-            describe_obstacle(agent)
-            or (f"{agent.waiting_messages} waiting" if agent.waiting_messages else ""),
+            agent.reason or format_request_counts([agent]),
         )
         for agent in shown
     ]
@@ -233,9 +231,9 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: i
 
 
 def describe_obstacle(agent: AgentSummary) -> str:
-    """Return why an agent takes no turns, or else how many causes it has set aside, or ""."""
-    count = agent.failed_causes + agent.held_causes
-    return agent.reason or (f"{count} set aside" if count else "")
+    """Return why an agent takes no turns, or else how many of its requests have failed, or ""."""
+    count = agent.failed_requests
+    return agent.reason or (format_count(count, "failed request") if count else "")
 
 
 def _format_neighbours(neighbours: Sequence[Neighbour], stewards: Sequence[str]) -> list[str]:

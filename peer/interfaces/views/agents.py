@@ -9,7 +9,6 @@ from peer.agents.peers import iter_hosted_agents
 from peer.agents.replication.status import find_current_copy
 from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
-from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.agents.workspace.omissions import list_omissions
 from peer.home.action_item import ActionItem
 from peer.home.caller import get_agent_name
@@ -26,20 +25,11 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
     yield from (*_list_pause_items(peer, agents), *_list_omission_items(peer))
     for agent in agents:
         name = agent.name
-        log = _suggest_command(agent, "log")
         items = list(_list_move_items(peer, agent))
-        if agent.failed_causes:
-            count = format_count(agent.failed_causes, "message or event", "messages or events")
-            text = f"{name} has set aside {count} after repeated failures"
-            remedy = f"{log}, and try again with `peer agent resume {name}`"
-            items.append(make_action_item(peer, "failed_turns", name, text, remedy))
-        if agent.held_causes:
-            text = (
-                f"{name} has stopped a possible loop: {MAX_CHAIN_TURNS} turns that caused each "
-                "other, or repeated tasks"
-            )
-            remedy = f"{log}, and continue with `peer agent resume {name}`"
-            items.append(make_action_item(peer, "long_chain", name, text, remedy))
+        if agent.failed_requests:
+            text = f"{name} has {format_count(agent.failed_requests, 'failed request')}"
+            remedy = f"see why with `peer request list {name}`, or with /requests in a chat"
+            items.append(make_action_item(peer, "failed_request", name, text, remedy))
         if agent.stalled_routines:
             text = f"{name} cannot run its routine {agent.stalled_routines}"
             remedy = _suggest_command(agent, "show")

@@ -103,7 +103,7 @@ def test_new_slot_replaces_one_that_was_set_aside_and_continues_its_journal(make
     define(team, HOURLY)
     team.run(1, HOUR_MS)
     team.run(3)
-    assert list_item_kinds(team) == ["failed_turns"]
+    assert list_item_kinds(team) == ["failed_request"]
     assert get_problem(team)
     team.run(1, HOUR_MS)
     assert (list_item_kinds(team), get_problem(team)) == ([], "")

@@ -48,7 +48,7 @@ def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
         ["POISON", "PLAIN"],
     ]
     assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(poison_id, True)]
-    assert list_needs(team) == [("failed_turns", "picky")]
+    assert list_needs(team) == [("failed_request", "picky")]
     is_repaired = True
     assert resume_agent(team["picky"]) == 1
     team.run(2)
@@ -101,7 +101,7 @@ def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, too
     team.api().send("left", "Say hello.")
     team.run(8)
     assert len(team.list_turns("left") + team.list_turns("right")) == 10
-    assert ("long_chain", "left") in list_needs(team)
+    assert ("failed_request", "left") in list_needs(team)
     resume_agent(team["left"])
     team.run()
     assert len(team.list_turns("left")) == 6
@@ -199,7 +199,7 @@ def test_resumed_request_gets_all_its_attempts_again(make_team) -> None:
     assert len(team.list_turns("picky")) == 4, "the first retry has no delay"
     team.run(3)
     assert len(team.list_turns("picky")) == 6
-    assert build_agent_status(team["picky"]).failed_causes == 1
+    assert build_agent_status(team["picky"]).failed_requests == 1
 
 
 def test_success_lets_the_continuation_of_a_request_fail_three_times(make_team) -> None:

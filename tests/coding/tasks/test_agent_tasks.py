@@ -394,7 +394,7 @@ def test_cleanup_loop_ends_and_the_owner_is_told(make_team, wording, expected) -
     crew = make_team(planner=clean_up)
     add_goal(crew.network.signing(), "*", "tidy", "Keep the backlog tidy")
     run(14, 6 * HOUR_MS)
-    assert (len(list_tasks(crew)), list_item_kinds()) == (expected, ["long_chain"])
+    assert (len(list_tasks(crew)), list_item_kinds()) == (expected, ["failed_request"])
     turns = len(crew.list_turns(AGENT))
     run(2, 20 * DAY_MS)
     assert len(crew.list_turns(AGENT)) > turns

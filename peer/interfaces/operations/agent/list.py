@@ -8,6 +8,7 @@ from peer.agents.status import AgentSummary, list_agents
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_minute, format_usd, truncate
 from peer.interfaces.formatting import output
+from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.operation import Result, operation
 from peer.service.tick.receiving import fetch_presence
 
@@ -24,7 +25,7 @@ _MIN_ROLE_CHARS = 12
 def list_own_agents(peer: LocalPeer) -> Result[Sequence[AgentSummary]]:
     """List your agents on all of your machines.
 
-    Each is shown with its last turn and its daily cost.
+    Each is shown with its last turn, its daily cost, and its open and failed requests.
     """
     fetch_presence(peer)
     agents = list_agents(peer)
@@ -53,6 +54,5 @@ def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:
     for agent in agents:
         if agent.reason:
             yield f"{agent.name}: {output.sanitize_line(agent.reason)}"
-        if count := agent.failed_causes + agent.held_causes:
-            where = "" if agent.is_local else f" on {agent.machine}"
-            yield f"{agent.name}: {count} set aside until `peer agent resume {agent.name}`{where}"
+        if counts := format_request_counts([agent]):
+            yield f"{agent.name}: {counts}; see `peer request list {agent.name}`"
