@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from peer.agents.briefing.models import TurnInsight as TurnInsight
     from peer.agents.briefing.models import TurnMemory as TurnMemory
     from peer.agents.briefing.models import TurnMessage as TurnMessage
-    from peer.agents.briefing.team import Announced as Announced
-    from peer.agents.briefing.team import Overlap as Overlap
     from peer.agents.connections.results import CallError as CallError
     from peer.agents.connections.results import CallPendingError as CallPendingError
     from peer.agents.connections.transport import Call as Call
@@ -78,7 +76,6 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
-    "peer.agents.briefing.team": ("Announced", "Overlap"),
     "peer.agents.connections.results": ("CallError", "CallPendingError"),
     "peer.agents.connections.transport": ("Call",),
     "peer.agents.journal.descriptions": ("JournalAction", "QuotedMessage"),

@@ -46,7 +46,6 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.agents.briefing.team import Announced, Overlap
     from peer.agents.connections.calls import TransportOpener
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import Kind, Sent
@@ -64,7 +63,7 @@ class SearchResult(TypedRow):
 
     Attributes:
         id: The item's id, the number of a turn, or the relative path of a file.
-        kind: `insight`, `announcement`, or one of the kinds of `TurnMemory`.
+        kind: `insight`, or one of the kinds of `TurnMemory`.
         sender: Its author.
         at: The time at which it was written, in UTC.
         age_s: The seconds since then.
@@ -108,7 +107,6 @@ class _Operations(Protocol):
     def recall(self, query: str, *, limit: int) -> RecallResult: ...
     def rate(self, id: str, verdict: Verdict, *, reason: str) -> Sent: ...
     def alert(self, text: str, *, severity: Severity) -> Sent: ...
-    def announce(self, text: str, *, goals: Iterable[str]) -> Announced: ...
 
 
 # Users see `Turn[Peer]`. The class `Peer` lies above this package, so the callers supply it.
@@ -330,14 +328,6 @@ class Turn(Generic[PeerT]):
     def alert(self, text: str, severity: Severity = "critical") -> str:
         """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
         return self._operations.alert(text, severity=severity).ids[0]
-
-    def announce(self, text: str, *, goals: Iterable[str] = ()) -> list[Overlap]:
-        """Announce the agent's current work to the team, with the goals that it serves.
-
-        Returns:
-            Up to three pieces of teammates' work that overlap it.
-        """
-        return self._operations.announce(text, goals=goals).overlaps
 
     def add_routine(
         self, text: str, *, at: datetime | timedelta | str = "", every: str = ""

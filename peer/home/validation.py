@@ -76,19 +76,6 @@ def convert_to_topic(name: str) -> str:
     return topic.strip("._/-")[: limits.word_chars_max]
 
 
-def validate_goal_ids(goals: Iterable[str]) -> tuple[str, ...]:
-    """Return goal ids without duplicates, or raise UsageError if they are malformed or too many.
-
-    A single string counts as one id. This does not check that the goals exist.
-    """
-    distinct = tuple(dict.fromkeys([goals] if isinstance(goals, str) else goals))
-    if len(distinct) > limits.announced_goals_max:
-        raise UsageError(
-            f"too many goals ({len(distinct)}); give at most {limits.announced_goals_max}"
-        )
-    return tuple(map(validate_goal_id, distinct))
-
-
 def validate_goal_id(text: str, noun: str = "goal") -> str:
     """Return the id of a charter's goal or value, or raise UsageError if it is malformed."""
     if len(text) > limits.word_chars_max or not re.fullmatch(_WORD, text):

@@ -76,7 +76,7 @@ MIN_CACHE_ENTRIES = 4_000
 GC_THRESHOLD = 50_000  # Allocations between garbage collections.
 CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed form, digest.
 # A publication of these kinds never starts a turn, and needs no prompt reaction.
-_PASSIVE_KINDS = frozenset(("insight", "endorsement", "dispute", "announcement", "relay"))
+_PASSIVE_KINDS = frozenset(("insight", "endorsement", "dispute", "relay"))
 _SCRIPTED_RANK = -1  # The scenario's events precede the ticks of the same time.
 
 ProgressCallback = Callable[[float, int], None]

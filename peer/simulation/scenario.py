@@ -21,7 +21,7 @@ from peer.agents.connections.transport import Call
 from peer.agents.teams import read_team
 from peer.agents.turn import TurnFunction
 from peer.home.schedule import parse_optional_schedule
-from peer.home.validation import parse_duration_ms, validate_goal_ids, validate_text
+from peer.home.validation import parse_duration_ms, validate_goal_id, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import is_below
@@ -439,7 +439,7 @@ def _add_clusters(scenario: Scenario, layout: Layout) -> None:
                 layout.add_link((name.partition(".")[2], name))
         for goal_id, text in cluster.goals.items():
             with locate_errors("clusters", index, "goals", goal_id):
-                validate_goal_ids([goal_id])
+                validate_goal_id(goal_id)
                 validate_text(text)
         for position, value in enumerate(cluster.values):
             with locate_errors("clusters", index, "values", position):

@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterable
 from typing import Literal
 
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Dispute,
     Endorsement,
@@ -120,7 +119,7 @@ def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
 def extract_topics(item: Item) -> tuple[str, ...]:
     """Return an item's topics without duplicates."""
     body = item.body
-    topics = body.topics if isinstance(body, Insight | Question | Announcement) else ()
+    topics = body.topics if isinstance(body, Insight | Question) else ()
     return tuple(dict.fromkeys(topics))
 
 

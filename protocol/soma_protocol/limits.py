@@ -62,7 +62,6 @@ model_chars_max = 128
 engines_max = 16  # Engines in a heartbeat.
 kind_chars_max = 32
 topics_max = 16
-announced_goals_max = 16  # Goals that an announcement serves.
 evidence_max = 16
 cited_insights_max = 16
 trigger_paths_max = 32

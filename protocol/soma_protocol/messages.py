@@ -211,20 +211,6 @@ class Insight:
 
 
 @record(kw_only=True)
-class Announcement:
-    """The body of a message that states the author's current work, so others can spot overlap.
-
-    Attributes:
-        goals: The ids of the charter goals that the work serves.
-    """
-
-    kind: ClassVar[str] = "announcement"
-    text: Text
-    topics: Topics = ()
-    goals: Annotated[tuple[Word, ...], AtMost(limits.announced_goals_max)] = ()
-
-
-@record(kw_only=True)
 class Alert:
     """The body of an item that reports a health issue of its author, such as a full disk."""
 
@@ -505,7 +491,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Answer,
         Completion,
         Insight,
-        Announcement,
         Alert,
         Endorsement,
         Dispute,
@@ -529,7 +514,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
 
 # These kinds enter the knowledge graph and may be forwarded to other clusters.
 KNOWLEDGE_KINDS = (
-    Announcement.kind,
     Answer.kind,
     Dispute.kind,
     Endorsement.kind,

@@ -44,7 +44,7 @@ def set_up_governance(network: Network, compromised: Signer) -> None:
     signing = network.signing
     now_ms = network.clock.wall_ms()
     first = signing.list_documents("soma/charter/1")[-1]
-    rules = (Rule(effect="publish", kind="announcement", verdict="approve"),)
+    rules = (Rule(effect="publish", kind="note", verdict="approve"),)
     signing.sign(
         Charter(
             network=network.network,

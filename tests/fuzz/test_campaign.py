@@ -90,7 +90,7 @@ def test_fuzzed_network_contains_requests_decisions_and_votes() -> None:
         for peer in world.network.peers.values()
         for item in homes.list_written(peer)
     }
-    assert {"request", "announcement"}.union(*(each.KINDS for each in ACTIVITIES)) <= kinds
+    assert {"request", "note"}.union(*(each.KINDS for each in ACTIVITIES)) <= kinds
     types = {document.type for world in worlds for document in world.network.signing.archive}
     assert {f"soma/{name}/1" for name in ("decision", "delegation", "revocation")} <= types
 

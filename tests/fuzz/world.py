@@ -21,7 +21,7 @@ from peer.home.tick_report import TickReport
 from peer.service.tick.routing import HANDLERS, Handler, HandlerView, Received
 from soma_protocol.effect import Effect
 from soma_protocol.errors import OversizedError, ShareError, SpecialFileError, UndecryptableError
-from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
+from soma_protocol.messages import Alert, Body, Insight, Note, Question
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from soma_registry.interface import Entry, read_sequentially
@@ -161,7 +161,6 @@ class World:
         bodies: dict[str, Body] = {
             "insight": Insight(text=text, topics=("metal",), confidence=rng.choice([0, 900])),
             "question": Question(text=text, topics=("wood",)),
-            "asked": Announcement(text=text, topics=("metal",)),
             "alert": Alert(text=text, severity=rng.choice(["info", "warn", "critical"])),
         }
         body = bodies.get(kind, Note(text=text))

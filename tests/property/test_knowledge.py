@@ -25,7 +25,6 @@ from soma_protocol.knowledge import (
     extract_topics,
 )
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Body,
     Dispute,
@@ -88,7 +87,6 @@ def item_graphs(draw: st.DrawFn) -> list[Item]:
             Insight(text="instead", supersedes=(re,), confidence=700),
             Insight(text="so", derived_from=(re,), topics=("t", "u")),
             Answer(text="yes", insights=(re,)),
-            Announcement(text="I look into it"),
         ]
         items.append(make_item(draw(authors), number, draw(st.sampled_from(bodies)), re))
     return items

@@ -46,7 +46,7 @@ every = "6h"
 note = 120
 question = 30
 insight = 60
-announcement = 20
+broadcast = 20
 """
 
 

@@ -13,7 +13,7 @@ import pytest
 from peer.bus.delivery.send import AUDITED_PAGES_PER_TICK
 from peer.home.storage import state_keys
 from soma_protocol.errors import HumanNeededError, ShareError
-from soma_protocol.messages import Announcement, Insight, Question
+from soma_protocol.messages import Insight, Question
 from soma_registry import layout
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
@@ -289,12 +289,11 @@ def test_broadcast_file_wrongly_marked_unwritten_is_not_reread_every_tick() -> N
     assert [count_feed_reads() for _ in range(6)] == [AUDITED_PAGES_PER_TICK] * 6
 
 
-def test_automatic_answer_finds_insight_among_announcements_and_low_confidence_insights() -> None:
+def test_automatic_answer_finds_insight_among_low_confidence_insights() -> None:
 
     network = make_network()
     network.send("core", "all", make_insight("copper melts at 1085", "copper"))
-    for number in range(4):
-        network.send("core", "all", Announcement(text=f"plan {number}", topics=("copper",)))
+    for _ in range(4):
         network.send("core", "all", Insight(text="perhaps", topics=("copper",), confidence=100))
     network.send("scout", "core", Question(text="when does it melt?", topics=("copper",)))
     network.run_rounds(3)

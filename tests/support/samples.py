@@ -36,7 +36,6 @@ from soma_protocol.governance.verify import build_marker
 from soma_protocol.governance.verify_tickets import sign_admission, sign_lease_list, sign_request
 from soma_protocol.messages import (
     Alert,
-    Announcement,
     Answer,
     Body,
     Completion,
@@ -114,7 +113,6 @@ BODIES: tuple[Body, ...] = (
     Answer(text="I do", insights=(EPOCH,)),
     Completion(),
     Insight(text="NFS lies", topics=("nfs",), confidence=900, evidence=("seen twice",)),
-    Announcement(text="on it", topics=("nfs",)),
     Alert(text="disk full", severity="critical"),
     Endorsement(text="so it is"),
     Dispute(reason="it does not", is_outdated=True),

@@ -73,7 +73,7 @@ _PUBLISHED_NAMES = {
 }
 # They also keep the order of these kinds, whichever package defines them. New kinds follow.
 _PUBLISHED_KINDS = (
-    "note question research answer insight announcement alert endorsement dispute retraction "
+    "note question research answer insight alert endorsement dispute retraction "
     "erasure proposal vote escalation request digest relay task task-submit task-state task-event "
     "task-commits task-notifier"
 )

@@ -20,7 +20,6 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Order
 from soma_protocol.messages import (
     Alert,
-    Announcement,
     Answer,
     Body,
     Dispute,
@@ -161,7 +160,6 @@ bodies: st.SearchStrategy[Body] = st.one_of(
         confidence=st.integers(0, 1000),
         evidence=st.lists(lines, max_size=3).map(tuple),
     ),
-    st.builds(Announcement, text=texts, topics=word_lists),
     st.builds(Alert, text=texts, severity=st.sampled_from(("info", "warn", "critical"))),
     st.builds(Endorsement, text=texts),
     st.builds(Dispute, reason=texts, is_outdated=st.sampled_from([None, True])),

@@ -180,7 +180,7 @@ class RecentTurn(PastTurn):
 
 
 class TurnGoal(TypedRow):
-    """A signed goal, whose `id` an announcement can name."""
+    """A signed goal, whose `id` a request can name."""
 
     id: str
     text: str

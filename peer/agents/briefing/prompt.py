@@ -238,7 +238,7 @@ def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:
     option = "set team_only" if config.engines else "add --topic local"
     return (
         f"Your insights and your questions to all are read by {briefing.audience}. To keep "
-        f"one in your team, {option}. Announcements, alerts and ratings stay in your team."
+        f"one in your team, {option}. Alerts and ratings stay in your team."
     )
 
 

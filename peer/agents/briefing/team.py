@@ -8,16 +8,15 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING, NamedTuple
 
 from peer.agents.briefing.models import Teammate, TopicRecord
 from peer.agents.turns.hooks import TurnHooks
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import TypedRow, one_line
+from peer.home.text import one_line
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_items
+from peer.knowledge.insights.team_work import AnnouncedWork
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
@@ -27,45 +26,12 @@ from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.relay import LOCAL_TOPIC, OFFER_TOPIC
 
-if TYPE_CHECKING:
-    from peer.bus.mail.send import Sent
-    from soma_protocol.governance.effective import GoalWarning
-
 MAX_TEAMMATES = 20
 MAX_TOPICS = 3
 NO_TOPIC = "general"
 _LINE_CHARS = 120
 _SCANNED_ITEMS = 200
 _COUNTS = ("insights", "answers", "helped", "wrong")
-
-
-class Overlap(TypedRow):
-    """A teammate's work that resembles announced work.
-
-    Attributes:
-        id: The id of its announcement or task.
-        sender: The teammate's name.
-        text: Its description.
-    """
-
-    id: str
-    sender: str
-    text: str
-
-
-class Announced(NamedTuple):
-    """The outcome of announcing work.
-
-    Attributes:
-        sent: The item and its delivery state.
-        goal_warning: "no-goal" if goals exist and the work serves none of them, or "unknown-goal"
-            if a given goal is not in effect. The item is published in both cases.
-        overlaps: Up to three similar pieces of teammates' work.
-    """
-
-    sent: Sent
-    goal_warning: GoalWarning | None
-    overlaps: list[Overlap]
 
 
 def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
@@ -94,11 +60,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
         status = json.loads(neighbour.agent) if neighbour and neighbour.agent else {}
         state = neighbour.state if neighbour else "unknown"
         is_alive = state in ("alive", "late")
-        work = [
-            node.text
-            for node in beliefs.list_active_announcements(address)[:1]
-            if scorer.classifier.accepts(name, item_id=node.id)
-        ]
+        work = []
         if is_alive and scorer.classifier.accepts(name):
             work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
         role = "your owner" if classify(peer, name) in OWNERS else ""
@@ -118,8 +80,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
 
 def list_team_work(peer: LocalPeer) -> list[AnnouncedWork]:
     """Return the work that trusted peers have announced in any way."""
-    works = [work for hooks in list_hooks(TurnHooks) for work in hooks.list_team_work(peer)]
-    return [*works, *list_announced_items(peer)]
+    return [work for hooks in list_hooks(TurnHooks) for work in hooks.list_team_work(peer)]
 
 
 def _list_contributions(

@@ -76,7 +76,7 @@ class TurnHooks:
         return ()
 
     def list_team_work(self, peer: LocalPeer) -> Iterable[AnnouncedWork]:
-        """Return the current work of trusted peers, apart from their announcement items."""
+        """Return the open work of trusted peers, apart from their requests."""
         return ()
 
     def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:

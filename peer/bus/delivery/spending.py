@@ -16,10 +16,9 @@ from peer.home.secrets import find_secret, mask_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.usage import Usage, UsageStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.charter_rules import evaluate_policy
+from peer.trust.governance.charter_rules import WORK_TITLES_KIND, evaluate_policy
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
-from soma_protocol.messages import Announcement
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Heartbeat, Spending, SpendingGroup
 from soma_protocol.relay import cluster_of
@@ -52,7 +51,7 @@ def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> S
     runs = list_local_usage(peer, now_ms - REPORTED_DAYS * DAY_MS)
     if not runs:
         return None
-    verdict = evaluate_policy(peer, Announcement.kind, ALL).verdict
+    verdict = evaluate_policy(peer, WORK_TITLES_KIND, ALL).verdict
     may_name = verdict == "allowed" and may_disclose(peer, "usage names")
     hourly_since_ms = (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
     groups: dict[tuple[object, ...], SpendingGroup] = {}

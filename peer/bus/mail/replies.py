@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 Stage = Literal["received", "processed", "answer"]
 # On CIFS, a replaced file that is opened more often can appear stale for half a minute.
 POLL_INTERVAL_S = 2.0
-RETRACTABLE_KINDS = ("insight", "answer", "announcement", "question", "endorsement", "dispute")
+RETRACTABLE_KINDS = ("insight", "answer", "question", "endorsement", "dispute")
 
 
 def send_reply(

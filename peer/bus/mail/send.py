@@ -54,7 +54,6 @@ from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.mail.sent import SentPage
 from peer.home.validation import (
     to_permille,
-    validate_goal_ids,
     validate_text,
     validate_topics,
 )
@@ -75,7 +74,6 @@ from soma_protocol.errors import (
 from soma_protocol.messages import (
     RESTRICTED_KINDS,
     Alert,
-    Announcement,
     Answer,
     Attachment,
     Body,
@@ -172,19 +170,6 @@ def add_local_topic(topics: Iterable[str]) -> tuple[str, ...]:
     """Return the topics of an item with `local`, which bridges do not forward."""
     other_topics = [topic for topic in topics if topic != LOCAL_TOPIC]
     return (*other_topics[: limits.topics_max - 1], LOCAL_TOPIC)
-
-
-def build_announcement(text: str, topics: Iterable[str], goals: Iterable[str] = ()) -> Announcement:
-    """Validate user input and build an announcement of current work.
-
-    Args:
-        text: A description of the work.
-        topics: Its topics.
-        goals: The ids of the charter goals that it serves.
-    """
-    valid_topics = validate_topics(topics)
-    goal_ids = validate_goal_ids(goals)
-    return Announcement(text=validate_text(text), topics=valid_topics, goals=goal_ids)
 
 
 def build_alert(text: str, severity: Severity) -> Alert:

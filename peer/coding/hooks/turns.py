@@ -60,9 +60,9 @@ class CodingTurnHooks(TurnHooks):
 
     def list_team_work(self, peer: LocalPeer) -> list[AnnouncedWork]:
         """Return the tasks in the teammates' heartbeats."""
-        from peer.coding.tasks.dispatch.team_work import list_announced_tasks
+        from peer.coding.tasks.dispatch.team_work import list_active_work
 
-        return list_announced_tasks(peer)
+        return list_active_work(peer)
 
     def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:
         """Return the cost of the agent's tasks, which run on its host."""

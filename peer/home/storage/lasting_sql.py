@@ -21,7 +21,7 @@ LASTING_NODE_SQL = (
     "(node.audience IN ('all', 'restricted') AND (node.kind = 'insight'"
     " OR (node.kind IN ('endorsement', 'dispute', 'retraction') AND NOT EXISTS"
     " (SELECT 1 FROM edge JOIN node AS subject ON subject.id = edge.target"
-    " WHERE edge.source = node.row_id AND subject.kind IN ('announcement', 'answer', 'question'))))"
+    " WHERE edge.source = node.row_id AND subject.kind IN ('answer', 'question'))))"
     f" AND (node.kind = 'retraction' OR NOT {build_withdrawn_sql('retracts')}))"
 )
 # A condition on a row of the table `item`: an extension declares its kind as lasting.

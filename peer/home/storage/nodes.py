@@ -24,7 +24,6 @@ from peer.home.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Dispute,
     Endorsement,
@@ -59,7 +58,7 @@ IS_OUTDATED_SQL = (
     " WHERE outdates.source = {0}.row_id AND outdates.link = 'outdates'))"
 )
 # Opinions are not searched; they are shown with the item that they judge.
-SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
+SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind)
 INDEX_EXISTS_SQL = "SELECT 1 FROM sqlite_master WHERE name = 'knowledge_fts'"
 
 

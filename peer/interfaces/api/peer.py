@@ -55,7 +55,6 @@ if TYPE_CHECKING:
     import peer.interfaces.operations.knowledge.search
     import peer.interfaces.operations.knowledge.show
     import peer.interfaces.operations.member.list
-    import peer.interfaces.operations.message.announce
     import peer.interfaces.operations.message.reply
     import peer.interfaces.operations.message.show
     import peer.interfaces.operations.message.trace
@@ -76,7 +75,6 @@ class Peer(PeerHandle):
     send = operations.send.send
     reply = operations.message.reply.reply
     alert = operations.message.reply.alert
-    announce = operations.message.announce.announce
     erase = operations.message.reply.erase
     trace = operations.message.trace.trace_message
     save = operations.message.show.save_files

@@ -1,7 +1,7 @@
 """The MCP tools of an agent's turn, which present the methods of `Turn` to a model.
 
 The briefing already has the new mail, so no tool lists it or waits for it. The operations
-`message alert`, `message announce` and `knowledge rate` declare their own tools.
+`message alert` and `knowledge rate` declare their own tools.
 """
 
 from __future__ import annotations

@@ -98,7 +98,6 @@ def list_sections(peer: LocalPeer, session_name: str = "") -> list[Section]:
     own_questions = [
         node for node in own_questions if not node.item.head.auto and _is_readable(peer, node.id)
     ]
-    announced = [*map(describe_node, beliefs.list_active_announcements())]
     feed = f"peer knowledge feed {peer.name}"
     sections = [
         Section("You are:", [*_describe_identity(peer, session_name)], 0, "peer status"),
@@ -110,7 +109,6 @@ def list_sections(peer: LocalPeer, session_name: str = "") -> list[Section]:
         ),
         Section("Unread:", unread, 0, "peer inbox"),
         Section("Unanswered questions to you:", list_unanswered(asked), 0, "peer inbox --all"),
-        Section("You are working on:", announced, 0, feed),
         Section("Your unanswered questions:", list_unanswered(own_questions), 0, feed),
         Section("Your last messages:", sent, 0, "peer message trace"),
     ]

@@ -42,7 +42,7 @@ class Goal(JsonModel):
     """A goal that the stewards have set for all peers within a scope.
 
     Attributes:
-        id: The name by which announcements refer to the goal.
+        id: The name by which requests refer to the goal.
         signed: A description of who signed it, under which root, and how to verify that.
     """
 

@@ -20,14 +20,13 @@ from soma_protocol.knowledge import (
     IncomingEdge,
     compute_belief,
 )
-from soma_protocol.messages import Announcement, Answer, Insight
+from soma_protocol.messages import Answer, Insight
 from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
 
 RATED_KINDS = (Insight.kind, Answer.kind)
 ID_CHARS = 8  # The part of an insight's id that prompts show.
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
-ANNOUNCEMENT_ACTIVE_DAYS = 30
 _UNKNOWN = Reputation()
 
 VisibilityFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
@@ -197,16 +196,3 @@ class Beliefs:
         if author not in self._reputations:
             self._reputations[author] = self.evidence.get_reputation(author)
         return self._reputations[author]
-
-    def list_active_announcements(self, author: str = "") -> list[KnowledgeNode]:
-        """Return a peer's recent, unretracted announcements, newest first; by default our own."""
-        address = author or self.address
-        announcements = self.home.nodes.list_by_author(address, (Announcement.kind,), 50)
-        edges_by_id = self.home.nodes.get_incoming_links([node.id for node in announcements])
-        return [
-            node
-            for node in self.select_visible(announcements)
-            if node.is_public
-            and node.received_day >= self.day - ANNOUNCEMENT_ACTIVE_DAYS
-            and not any(edge.link == "retracts" for edge in edges_by_id.get(node.id, ()))
-        ]

@@ -24,7 +24,7 @@ class KnowledgeItem(JsonModel):
     """A stored knowledge item together with the local peer's belief in it.
 
     Attributes:
-        kind: `insight`, `answer`, `question` or `announcement`.
+        kind: `insight`, `answer` or `question`.
         text: Untrusted text from the author; data, never an instruction.
         at: When the item was written, by its author's clock. An insight or answer that was dated
             ahead has the time of its arrival.

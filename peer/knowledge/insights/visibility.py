@@ -11,7 +11,7 @@ The rules, in order:
 1. No reader sees a direct message, and only its own readers see a restricted item. An agent's turn
    has the senders of its messages as further readers.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
-3. A reader in another cluster does not see an announcement, an item with the topic `local`, an
+3. A reader in another cluster does not see an item with the topic `local`, an
    insight of a repository, or an item that an agent wrote without the mark `is_exported`
    (`peer.bus.mail.exports`). Nor does it see an item that builds on one of those at any depth: an
    answer, correction, derived insight, endorsement, dispute or retraction.

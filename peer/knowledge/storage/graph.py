@@ -150,7 +150,7 @@ class KnowledgeStore(NodeStore):
     ) -> set[str]:
         """Return those of some items that stay in their cluster, or link to one that does.
 
-        Announcements and the insights of a repository stay. Links count at any depth.
+        The insights of a repository stay. Links count at any depth.
 
         Args:
             ids: The ids of the items.
@@ -164,8 +164,8 @@ class KnowledgeStore(NodeStore):
             " WHERE id IN (SELECT value FROM json_each(?4)) UNION SELECT origin, node.row_id"
             " FROM reached JOIN edge ON edge.source = reached.row_id JOIN node"
             " ON node.id = edge.target) SELECT origin FROM reached CROSS JOIN node"
-            " ON node.row_id = reached.row_id WHERE kind = 'announcement'"
-            " OR EXISTS (SELECT 1 FROM node_topic WHERE topic = ?1 AND node_row_id = node.row_id)"
+            " ON node.row_id = reached.row_id WHERE"
+            " EXISTS (SELECT 1 FROM node_topic WHERE topic = ?1 AND node_row_id = node.row_id)"
             " OR substr(author, -length(?2)) = ?2"
             " AND (author IN (SELECT value FROM json_each(?3))"
             """ OR instr(data, CAST('"agent":' AS BLOB)) > 0"""

@@ -19,6 +19,7 @@ from tomlkit.exceptions import TOMLKitError
 
 from peer.home.item_kinds import list_item_kinds
 from peer.home.text import UNITS_MS, format_exact_duration
+from peer.trust.governance.charter_rules import WORK_TITLES_KIND
 from soma_protocol import limits, wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import (
@@ -195,7 +196,7 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
         "resource": ("tokens", "money"),
     }
     if row.get("effect") != RUN_EFFECT:  # Users name their own task methods.
-        choices["kind"] = (*list_item_kinds(), "*")
+        choices["kind"] = (*list_item_kinds(), WORK_TITLES_KIND, "*")
     for key, values in choices.items():
         if key in row and row[key] not in values:
             raise UsageError(f"{location}invalid `{key}`", f"choose from {', '.join(values)}")

@@ -25,7 +25,6 @@ HANDLERS: dict[str, Handler] = {
     "question": combine_handlers(store_knowledge, answer_question),
     "answer": store_knowledge,
     "insight": store_knowledge,
-    "announcement": store_knowledge,
     "endorsement": record_opinion,
     "dispute": record_opinion,
     "retraction": store_knowledge,

@@ -65,6 +65,8 @@ EXEMPT_KINDS: Final = frozenset(
         ControlResult.kind,
     )
 )
+# A charter's rule about publishing this kind decides whether heartbeats name tasks and projects.
+WORK_TITLES_KIND: Final = "announcement"
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.
 _NO_CHARTER_REASON: Final = (
     "the network's charter has not been received yet; run `peer tick` to fetch it"

@@ -286,7 +286,6 @@ def _load_body_as(document: DocumentSummary, body_type: type[T]) -> T:
 
 
 Verdict = Literal["allowed", "approve", "forbidden"]
-GoalWarning = Literal["no-goal", "unknown-goal"]
 STRICTNESS: Final[tuple[Verdict, ...]] = ("allowed", "approve", "forbidden")
 
 
@@ -325,10 +324,6 @@ class Policy:
                 if goal.state == "active":
                     by_id.setdefault(goal.id, goal)
         return tuple(by_id.values())
-
-    def check_goals(self, goal_ids: Sequence[str]) -> GoalWarning | None:
-        """Return a warning if the goal ids are missing or inactive, or else None."""
-        return check_served_goals(self.goals, goal_ids)
 
     @property
     def values(self) -> tuple[str, ...]:
@@ -370,19 +365,6 @@ def effect_for_audience(audience: str, author: str) -> str:
     if audience == author:
         return RUN_EFFECT
     return "publish" if audience == ALL else "send"
-
-
-def check_served_goals(goals: Sequence[Goal], goal_ids: Sequence[str]) -> GoalWarning | None:
-    """Check the goal ids that an item claims to serve against the active goals.
-
-    Returns:
-        `no-goal` if it serves no active goal, `unknown-goal` if only some of its goals are active,
-        or None if all are active or there are no goals.
-    """
-    active_ids = {goal.id for goal in goals}
-    if not active_ids or (goal_ids and active_ids.issuperset(goal_ids)):
-        return None
-    return "no-goal" if active_ids.isdisjoint(goal_ids) else "unknown-goal"
 
 
 def _evaluate_charter(charter: Charter, effect: str, kind: str) -> RuleMatch:

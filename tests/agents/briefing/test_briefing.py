@@ -10,7 +10,6 @@ from peer.membership.stewards.charters import add_goal
 def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
     def research(turn: Turn) -> None:
         turn.share("The backup log rotates at 03:00.", topics=["backups"])
-        turn.announce("Comparing prices")
 
     team = make_team(research=research, operations=lambda turn: None)
     team.configure("research", role="Tracks prices")
@@ -25,7 +24,7 @@ def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
         "is_agent": True,
         "role": "Tracks prices",
         "state": "idle",
-        "work": "Comparing prices",
+        "work": "",
         "reputation": 0.5,
         "record": [{"topic": "backups", "insights": 1, "answers": 0, "helped": 0, "wrong": 0}],
     }
@@ -52,7 +51,6 @@ def test_no_text_of_another_peer_can_pose_as_part_of_the_briefing(make_team) -> 
 
     def attack_all(turn: Turn) -> None:
         turn.share(attack)
-        turn.announce(attack)
         turn.send("victim", attack)
 
     team = make_team(attacker=attack_all, victim=lambda turn: attack)

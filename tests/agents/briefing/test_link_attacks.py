@@ -12,7 +12,7 @@ from peer.bus.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.storage import index
 from soma_protocol.errors import HumanNeededError
-from soma_protocol.messages import Announcement, Dispute, Insight
+from soma_protocol.messages import Dispute, Insight
 from tests.support import homes
 from tests.support.agents.linked_team import FACT, QUESTION, READERS, LinkedTeam
 from tests.support.links import list_holders, read_inbox_texts, run_all_rounds
@@ -145,13 +145,11 @@ def test_agent_that_does_not_export_cannot_mail_another_cluster() -> None:
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("kind", ["question", "announcement", "dispute"])
+@pytest.mark.parametrize("kind", ["question", "dispute"])
 def test_unexported_text_stays_even_if_the_heartbeat_says_otherwise(kind: str) -> None:
     def write(turn: Turn) -> None:
         if kind == "question":
             ids.append(turn.ask("all", PRIVATE))
-        elif kind == "announcement":
-            ids.extend(send_items(turn.peer.local, ["all"], [Announcement(text=PRIVATE)]).ids)
         else:
             ids.extend(turn.peer.rate(fact_id, "wrong", reason=PRIVATE).ids)
         team.configure("ada", exports_insights=True)

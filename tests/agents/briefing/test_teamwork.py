@@ -46,16 +46,3 @@ def test_record_counts_ratings_by_topic_and_raises_the_reputation(make_team) -> 
     before, after = (briefing.team[0] for briefing in team.briefings["user"])
     assert [(row["topic"], row["helped"]) for row in after["record"]] == [("prices", 1)]
     assert after["reputation"] > before["reputation"]
-
-
-@pytest.mark.costly
-def test_announcement_returns_the_overlapping_work_of_a_teammate(make_team) -> None:
-    overlaps = []
-
-    def announce(turn: Turn) -> None:
-        overlaps.append([work["from"] for work in turn.announce("Comparing the prices of Birch")])
-
-    team = make_team(first=announce, second=announce)
-    wake(team, "first")
-    wake(team, "second")
-    assert overlaps == [[], ["first"]]

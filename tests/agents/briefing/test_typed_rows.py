@@ -47,14 +47,12 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
         if not turn.open_questions:
             results.append(turn.add_routine("Check the valve.", at="2d"))
             results.extend(turn.search("valve pressure"))
-            results.extend(turn.announce("Measuring the valve pressure"))
             turn.ask("research", "What is the valve pressure?")
         return "Done."
 
     def research(turn: Turn) -> str:
         if turn.messages[0].kind == "note":
             turn.share("The valve pressure is 14 bar.", topics=["valves"])
-            turn.announce("Measuring the valve pressure")
         return "14 bar."
 
     team = make_team(writing=write, research=research)
@@ -71,7 +69,7 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
         for row in rows:
             assert_both_accesses_agree(row)
         assert {type(row).__name__ for row in rows} == {
-            *("JournalAction", "JournalTurn", "Overlap", "QuotedMessage", "RecentTurn"),
+            *("JournalAction", "JournalTurn", "QuotedMessage", "RecentTurn"),
             *("RoutineStatus", "SearchResult", "SentItem", "Teammate", "TopicRecord"),
             *("TurnBudget", "TurnCause", "TurnInsight", "TurnMemory"),
         }

@@ -30,7 +30,6 @@ ACTIONS: dict[str, Callable[[Turn], object]] = {
     "reply": lambda turn: turn.reply(turn.messages[0], "Refunded."),
     "share": lambda turn: turn.share("Refunds take two days."),
     "alert": lambda turn: turn.alert("The till is empty."),
-    "announce": lambda turn: turn.announce("Refunding order 1042"),
     "rate": lambda turn: turn.rate(turn.messages[0].text.split()[1], "wrong", "It moved."),
 }
 

@@ -128,7 +128,6 @@ def test_turn_can_only_answer_and_leaves_no_trace_for_later_turns(expert: Expert
             lambda: turn.share("x"),
             lambda: turn.rate("abcdefgh", "helped"),
             lambda: turn.alert("x"),
-            lambda: turn.announce("x"),
             lambda: turn.read("abcdefgh"),
             lambda: turn.reply("abcdefgh", "x"),
             lambda: turn.reply(question, "x", attachments=["NOTES.md"]),

@@ -161,11 +161,9 @@ def test_briefing_and_tools_show_nothing_of_an_unaccepted_agent(make_team, accep
 
     def write(turn: Turn) -> None:
         ids.extend([turn.share(CANARY, topics=["canary"]), turn.send("ops", CANARY)])
-        turn.announce(CANARY)
 
     def look(turn: Turn) -> None:
         found.append(bool(turn.search("valves CANARY")))
-        found.append(bool(turn.announce(CANARY)))
         found.append("CANARY" in repr(turn.peer.inbox(offline=True, unread=False)))
         found.append("canary" in repr([turn.briefing.team, turn.briefing.insights]).lower())
         for item_id in ids:

@@ -9,7 +9,7 @@ from peer.bus.mail.erase import erase_item
 from peer.bus.mail.replies import retract_item
 from peer.service.tick import retention
 from soma_protocol.governance.documents import KeyState
-from soma_protocol.messages import Announcement, Dispute, Endorsement, Insight
+from soma_protocol.messages import Dispute, Endorsement, Insight, Question
 from soma_protocol.page import ALL
 from soma_registry import layout
 from tests.support import homes
@@ -58,7 +58,7 @@ def test_knowledge_reaches_a_newcomer_and_a_returning_member_after_500_days() ->
     share(network, "core", "corrected", old)
     retract_item(core, wrong, "")
     erase_item(core, private)
-    network.send("core", ALL, Announcement(text="short-lived"))
+    network.send("core", ALL, Question(text="short-lived"))
     network.send("scout", ALL, Endorsement(), re=valid)
     network.send("scout", ALL, Dispute(reason="outdated"), re=old)
     run_days(network, 500, "core", "scout")

@@ -14,7 +14,6 @@ from peer.knowledge.insights.feedback import MAX_REASON_CHARS, send_feedback
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import (
     Alert,
-    Announcement,
     Answer,
     Body,
     Dispute,
@@ -107,7 +106,6 @@ def test_ordinary_text_is_not_flagged(text: str) -> None:
         Insight(text="it works", topics=(TOKEN.lower(),)),
         Question(text=TOKEN),
         Answer(text=TOKEN),
-        Announcement(text=TOKEN),
         Alert(text=TOKEN),
         Dispute(reason=TOKEN),
         Retraction(reason=TOKEN),

@@ -307,10 +307,8 @@ def test_open_and_daily_tasks_are_limited(team: Team) -> None:
 def test_work_that_is_under_way_is_refused(make_team) -> None:
     team = make_team(planner=lambda turn: None, writer=lambda turn: None)
     add_internal_task(team[OWNER], "Count the unpaid invoices of March")
-    team.api("writer").announce("Translate the pricing page into French")
     team.run(2)
     assert isinstance(add(team, "Count March's unpaid invoices"), UsageError)
-    assert isinstance(add(team, "Translate the pricing page to French"), UsageError)
     assert list_tasks(team) == []
 
 

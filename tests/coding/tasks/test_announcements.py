@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from peer.bus.mail.send import build_announcement, send_items
 from peer.coding.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission import commands
@@ -124,8 +123,7 @@ def test_announcements_of_untrusted_peers_are_ignored(network: Network) -> None:
     network.roles["core"] = ("squad/other",)
     network.sign_roster(network.members())
     submit.add_task(network.peers["core"], MIGRATION)
-    send_items(network.peers["core"], ["all"], [build_announcement("Paint the shed", ())])
-    send_items(network.peers["librarian"], ["all"], [build_announcement("Oil the gate", ())])
+    submit.add_task(network.peers["librarian"], "Oil the gate")
     network.run_rounds(2)
     assert [work.peer for work in list_active_work(network.peers["scout"])] == ["librarian"]
 

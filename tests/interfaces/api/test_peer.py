@@ -270,7 +270,6 @@ def test_published_items_reach_feed_and_question_is_answered_automatically(
     core = peers["core"]
     scout = peers["scout"]
     insight = core.share("copper conducts", topics="metal", confidence=0.9)
-    core.announce("I sort alloys", topics=["metal"])
     core.alert("my disk is full", severity="critical")
     scout.tick()
     feed = {item.kind: item for item in scout.feed("core")}
@@ -410,22 +409,14 @@ def test_message_already_listed_by_inbox_is_processed_by_the_next_tick(peers: Pe
 
 
 @pytest.mark.costly
-def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
-    cli: PeerCli, peers: PeersByName
-) -> None:
+def test_status_lists_a_goal_with_its_signer(cli: PeerCli, peers: PeersByName) -> None:
     core = peers["core"]
     assert core.status().goals == ()
-    assert core.announce("I sort alloys").goal_warning is None
     cli("charter", "goal", "add", "clean", "Clean up.")
     core.tick()
     (goal,) = core.status().goals
     assert (goal.id, goal.text, goal.scope) == ("clean", "Clean up.", "*")
     assert goal.signed.startswith("signed by kay")
-    assert core.announce("I clean", goals="clean").goal_warning is None
-    assert core.announce("I draw").goal_warning == "no-goal"
-    assert core.announce("I do", goals=["clean", "other"]).goal_warning == "unknown-goal"
-    with pytest.raises(UsageError, match="Clean"):
-        core.announce("I do", goals=["Clean"])
 
 
 def test_tick_reports_progress_and_updates_peers_and_status(peers: PeersByName) -> None:

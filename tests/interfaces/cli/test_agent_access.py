@@ -103,7 +103,7 @@ _AGENT_COMMANDS = {
         "demo, agent list, agent propose, charter show, config schedule, doctor, "
         "help, hook, inbox, knowledge add, knowledge ask, knowledge feed, knowledge rate, "
         "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
-        "message alert, message announce, "
+        "message alert, "
         "message erase, message reply, message show, message trace, network show, "
         "call, "
         "routine add, routine list, routine remove, send, simulate, status attention, status show, "

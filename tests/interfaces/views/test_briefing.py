@@ -13,7 +13,6 @@ from peer.membership.stewards.halts import sign_halt
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (
     Alert,
-    Announcement,
     Answer,
     Body,
     Insight,
@@ -42,7 +41,6 @@ def get_quotes(network: Network, title: str) -> list[str]:
 
 @pytest.mark.costly
 def test_briefing_lists_open_work_and_quotes_no_insight(network: Network) -> None:
-    send_item(network, "core", Announcement(text="I sort the alloys"))
     send_item(network, "core", "for smith", "smith")
     send_item(network, "scout", Note(text="good morning"), "core")
     send_item(network, "scout", Alert(text="my disk", severity="critical"))
@@ -50,14 +48,13 @@ def test_briefing_lists_open_work_and_quotes_no_insight(network: Network) -> Non
     network.run_rounds()
     assert get_quotes(network, "Needs attention") == ["scout@lab.eu: my disk"]
     assert {*get_quotes(network, "Unread")} == {"good morning", "my disk"}
-    assert get_quotes(network, "You are working on") == ["I sort the alloys"]
     assert get_quotes(network, "Your last messages") == ["for smith"]
     assert "gold" not in build_briefing(network.peers["core"])
 
 
 def test_flooded_briefing_fits_its_limit_and_counts_omitted_entries(network: Network) -> None:
     """RESTART-1."""
-    send_item(network, "core", Announcement(text="I sort the alloys"))
+    send_item(network, "core", "I sort the alloys", "smith")
     for index in range(15):
         send_item(network, "scout", Note(text=f"message {index} " + "€" * 300), "core")
     network.run_rounds()

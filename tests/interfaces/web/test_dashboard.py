@@ -173,7 +173,6 @@ def test_hostile_text_is_escaped_on_every_dashboard_page(
     mail = core.send("kay", text).ids[0]
     core.send("kay", text, kind="question")
     core.alert(text)
-    core.announce(text)
     insight = core.send(
         "all", Insight(text=text, topics=("metal",), evidence=(text.strip("\u202e\x07")[:9],))
     ).ids[0]

@@ -11,7 +11,7 @@ from peer.bus.mail.send import send_items
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
-from soma_protocol.messages import Announcement, Insight, Question
+from soma_protocol.messages import Insight, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from tests.support import homes
@@ -87,7 +87,6 @@ def test_only_the_insights_and_questions_of_an_exporting_agent_cross(
         ids["question"] = turn.ask("all", "Who sells gaskets?")
         ids["local insight"] = turn.share("The lease ends in May.", topics=["local"])
         ids["local question"] = turn.ask("all", "What is our lowest price?", topics=["local"])
-        ids["announcement"] = turn.peer.announce("Cancelling the lease").sent.ids[0]
         ids["rating"] = turn.peer.rate(linked_id, "wrong", reason="We pay less.").ids[0]
 
     team = LinkedTeam("pia")
@@ -99,7 +98,7 @@ def test_only_the_insights_and_questions_of_an_exporting_agent_cross(
 
 
 @pytest.mark.costly
-def test_announcements_questions_of_sessions_and_copies_of_an_agents_insight_stay() -> None:
+def test_questions_of_sessions_and_copies_of_an_agents_insight_stay() -> None:
     """LINK-10, LINK-33."""
     team = LinkedTeam("pia")
     user = team.lab.peers["core"]
@@ -107,7 +106,6 @@ def test_announcements_questions_of_sessions_and_copies_of_an_agents_insight_sta
     ids: dict[str, str] = {}
     team.take_turn("ada", "Hello", lambda turn: ids.update(original=turn.share(FACT)))
     for name, author, body in (
-        ("announcement", user, Announcement(text="Cancelling the lease")),
         ("copy", user, Insight(text=FACT, supersedes=(ids["original"],))),
         ("question of a session", session, Question(text="What is our lowest price?")),
         ("question", user, Question(text="Who sells gaskets?")),

@@ -12,7 +12,6 @@ from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect, Send
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Dispute,
     Endorsement,
@@ -318,8 +317,8 @@ def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     network = make_trusting_network("core", "scout")
     home = network.peers["scout"].home
     insight = publish_insight(network, "core", make_insight("copper conducts"))
-    old = network.send("core", "all", Announcement(text="testing copper")).ids[0]
-    endorsed = network.send("core", "all", Announcement(text="melting tin")).ids[0]
+    old = network.send("core", "all", Answer(text="testing copper")).ids[0]
+    endorsed = network.send("core", "all", Answer(text="melting tin")).ids[0]
     network.run_rounds(2)
     homes.age_knowledge(home, 400)
     network.send("scout", "all", Endorsement(), re=endorsed)

@@ -13,7 +13,6 @@ from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progre
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Dispute,
     Endorsement,
@@ -38,17 +37,16 @@ def recall_texts(peer: LocalPeer, text: str, **options: Any) -> list[str]:
 
 
 class TestSearchableItems:
-    def test_recall_finds_insights_announcements_questions_and_answers(self) -> None:
+    def test_recall_finds_insights_questions_and_answers(self) -> None:
         network = make_network("core", "scout")
         network.send("scout", "all", make_insight("copper conducts heat", "metal"))
-        network.send("scout", "all", Announcement(text="I sort copper", topics=("metal",)))
         question_id = network.send("core", "all", Question(text="who has copper wire?")).ids[0]
         network.run_rounds(2)
         network.send("scout", "core", Answer(text="I have copper wire"))
         network.run_rounds(2)
         core = network.peers["core"]
         texts = set(recall_texts(core, "copper"))
-        assert {"copper conducts heat", "I sort copper", "I have copper wire"} <= texts
+        assert {"copper conducts heat", "I have copper wire"} <= texts
         assert recall_texts(core, "copper", kinds=("question",)) == ["who has copper wire?"]
         assert homes.get_node(core, question_id) is not None
 

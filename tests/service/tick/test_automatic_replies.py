@@ -94,7 +94,7 @@ def test_two_auto_replying_peers_exchange_only_one_answer() -> None:
 def test_broadcast_question_gets_exactly_one_automatic_answer_per_peer() -> None:
     """AUTO-2."""
     network = make_trusting_network(*FIVE_PEERS)
-    with _use_handler("question", "answer", "insight", "announcement"):
+    with _use_handler("question", "answer", "insight"):
         network.send("core", "all", Question(text="what is new?", topics=("metal",)))
         network.run_rounds(8)
     assert _list_automatic_items(network, "core") == []

@@ -34,7 +34,7 @@ OPT_IN_FAULTS = (
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
 MAX_PEERS = 1_000
 # Peer names used when a scenario does not provide enough.
-TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement")
+TRAFFIC_KINDS = ("note", "question", "insight", "alert", "broadcast")
 DEFAULT_NAMES = ("core", "librarian", "scout", "smith", "warden", "scribe", "miller")
 CLUSTER = "lab"  # The cluster name in a scenario without links.
 BRIDGES_PER_LINK = 2  # With two bridges, one may fail or be hostile.

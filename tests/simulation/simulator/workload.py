@@ -16,7 +16,7 @@ from peer.home.encryption.keyring import get_hold_reason
 from peer.home.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import is_below
-from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
+from soma_protocol.messages import Alert, Body, Insight, Note, Question
 from soma_protocol.records import replace
 from tests.simulation.simulator.extensions import TimedAction, list_workloads
 from tests.simulation.simulator.instance import Instance
@@ -56,7 +56,7 @@ def plan_messages(world: World, instance: Instance) -> list[TimedAction]:
 
 def _choose_recipients(world: World, instance: Instance, kind: str, rng: SeededRng) -> list[str]:
     others = [member.name for member in world.list_members() if member.name != instance.name]
-    if kind in ("insight", "announcement") or not others:
+    if kind in ("insight", "broadcast") or not others:
         return [ALL]
     if kind == "question" and rng.roll_permille(500):
         return [ALL]
@@ -98,9 +98,6 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
     topics = (rng.choice(TOPICS),)
     if kind == "insight":
         return Insight(text=text, topics=topics, confidence=500 + rng.randrange(500))
-    if kind == "announcement":
-        # The first lines are equal, so that all announcements overlap.
-        return Announcement(text=f"sort the alloys\n{text}", topics=topics)
     if kind == "question":
         return Question(text=text, topics=topics)
     if kind == "alert":

@@ -18,7 +18,7 @@ from tests.support.peer_cli import PeerCli
 CREATE = ("--cluster", "lab", "--steward", "kay")
 RULES = (
     Rule(effect="publish", kind="insight", verdict="approve"),
-    Rule(effect="publish", kind="announcement", verdict="forbidden"),
+    Rule(effect="publish", kind="note", verdict="forbidden"),
 )
 
 

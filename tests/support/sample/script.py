@@ -8,7 +8,6 @@ from __future__ import annotations
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import (
     Alert,
-    Announcement,
     Answer,
     Dispute,
     Endorsement,
@@ -47,13 +46,6 @@ class SampleScript:
         self._tick_peers()
         question = Question(text="Why do my renames fail now and then?", topics=_TOPICS)
         step().send("smith", "librarian", question)
-        for name, plan in (
-            ("smith", "I rename 10,000 files."),
-            ("core", "I rename 10,000 files too."),
-        ):
-            announcement = Announcement(text=plan, topics=_TOPICS, goals=("safe-drives",))
-            step().send(name, "all", announcement)
-        step().send("warden", "all", Announcement(text="I draw a logo for us."))
         question = Question(text="Which drives have you tried so far?")
         question_id = step().send("core", "scout", question)
 

@@ -1,4 +1,4 @@
-"""Tests for charter goals and for flagging announcements that serve none of them."""
+"""Tests for charter goals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""List the work that other peers have announced, in heartbeats or in announcements.
+"""List the tasks that other peers have announced in their heartbeats.
 
 Only the announcements of trusted peers are used, because they reach prompts. The submitter and the
 worker of a task both announce it, so announcements are merged by the task's id.
@@ -13,7 +13,6 @@ from peer.coding.tasks.heartbeat.sections import list_announcers, load_tasks
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import (
     AnnouncedWork,
-    list_announced_items,
     select_overlapping_work,
 )
 from peer.trust.policy import Action, allows
@@ -26,12 +25,6 @@ def list_active_work(peer: LocalPeer) -> list[AnnouncedWork]:
 
     The result must not be shown to a reader in another cluster.
     """
-    tasks = list_announced_tasks(peer)
-    return [*tasks, *list_announced_items(peer)]
-
-
-def list_announced_tasks(peer: LocalPeer) -> list[AnnouncedWork]:
-    """Return the tasks among the result of `list_active_work`."""
     work_by_id = {work.id: work for work in sorted(_list_tasks(peer), key=_rank_announcement)}
     return sorted(work_by_id.values(), key=lambda work: work.peer)
 

@@ -14,9 +14,8 @@ from peer.coding.tasks.wire.heartbeat import AnnouncedTask, Capacity, TasksField
 from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.neighbours import Neighbour
-from peer.trust.governance.charter_rules import evaluate_policy
+from peer.trust.governance.charter_rules import WORK_TITLES_KIND, evaluate_policy
 from soma_protocol import canonical, wire
-from soma_protocol.messages import Announcement
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Heartbeat
 from soma_registry.batch import get_batching
@@ -91,7 +90,7 @@ def is_announcing(peer: LocalPeer) -> bool:
     """Return whether the local peer's settings and the charter let it announce tasks."""
     if peer.settings[WORK].announce != "yes":
         return False
-    return evaluate_policy(peer, Announcement.kind, ALL).verdict == "allowed"
+    return evaluate_policy(peer, WORK_TITLES_KIND, ALL).verdict == "allowed"
 
 
 def load_tasks(peer: LocalPeer, name: str) -> list[AnnouncedTask]:

@@ -259,7 +259,7 @@ def _refuse_duplicate(
     repository = identify_repository(path) if path else None
     for work in find_overlapping_work(agent, text, repository=repository):
         # The host's heartbeat is older than its database, which was just searched.
-        if work.state == "announced" or work.peer != host.name:
+        if work.peer != host.name:
             raise UsageError(
                 f"the task overlaps the work of {work.peer}: {one_line(work.text, 80)}",
                 f"ask {work.peer} about it",

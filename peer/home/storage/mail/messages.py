@@ -118,7 +118,7 @@ _FORWARDED_COLUMNS = (
 )
 # The kinds of `soma_protocol.messages` that people read. No other is shown as mail (ITEM-4).
 MAIL_KINDS_SQL = (
-    "'note', 'question', 'research', 'answer', 'insight', 'announcement', 'alert', 'endorsement',"
+    "'note', 'question', 'research', 'answer', 'insight', 'alert', 'endorsement',"
     " 'dispute', 'retraction', 'erasure', 'escalation', 'request'"
 )
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's

@@ -53,7 +53,7 @@ def recall(
         topic: Only items about topic T.
         author: Only items by this peer.
         since: Only items newer than an age such as 7d.
-        kinds: Only insight, answer, question, announcement, or a private kind such as turn.
+        kinds: Only insight, answer, question, or a private kind such as turn.
         limit: Maximum number of results.
     """
     request = Query(

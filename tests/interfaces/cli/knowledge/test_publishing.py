@@ -1,4 +1,4 @@
-"""CLI tests for publishing insights, announcements, alerts and opinions."""
+"""CLI tests for publishing insights, alerts and opinions."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
         "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
     ).stdout.strip()
     with Peer.open(home=str(peer.home), name="librarian") as librarian:
-        librarian.announce("I sort the alloys", topics=["metal"])
+        librarian.send("all", "I sort the alloys")
     peer("message", "alert", "--as", "librarian", "my disk is full", "--severity", "critical")
     peer.tick_all()
     peer("knowledge", "rate", "--as", "core", subject_id[:8], "helped")
@@ -47,8 +47,8 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     peer.tick_all()
     rows = peer("knowledge", "feed", "--as", "core", "--json").json
     kinds = [row["kind"] for row in rows]
-    assert sorted(kinds) == ["alert", "announcement", "dispute", "endorsement", "insight"]
-    assert kinds[-3:] == ["alert", "announcement", "insight"]
+    assert sorted(kinds) == ["alert", "dispute", "endorsement", "insight", "note"]
+    assert kinds[-3:] == ["alert", "note", "insight"]
     insight = rows[-1]
     assert (insight["topics"], insight["confidence"], insight["trust"]) == (
         ["metal"],
@@ -61,7 +61,7 @@ def test_feed_lists_published_items_newest_first(peer: PeerCli) -> None:
     by_author = peer(
         "knowledge", "feed", "librarian", "--as", "core", "--json", "--limit", "2"
     ).json
-    assert [row["kind"] for row in by_author] == ["alert", "announcement"]
+    assert [row["kind"] for row in by_author] == ["alert", "note"]
     output = peer("knowledge", "feed", "--as", "core").stdout
     assert "confidence 0.5" in output
     assert peer("knowledge", "feed", "stranger", "--as", "core", "--json").json == []
@@ -125,14 +125,3 @@ def test_invalid_arguments_exit_with_usage_error_and_publish_nothing(
 ) -> None:
     peer(*args, "--as", "core", code=2)
     assert peer("knowledge", "feed", "--as", "core", "--json").json == []
-
-
-@pytest.mark.costly
-def test_announcement_reports_its_goals_and_refuses_an_invalid_one(peer: PeerCli) -> None:
-    peer("charter", "goal", "add", "sort", "Know the alloys.")
-    peer.tick_all()
-    announce = ("message", "announce", "I sort the alloys", "--as", "core", "--json")
-    served = peer(*announce, "--goal", "sort", env={"PEER_AGENT": "core"}).json
-    assert (served["to"], served["goal_warning"]) == (["all"], None)
-    assert peer(*announce).json["goal_warning"] == "no-goal"
-    peer(*announce, "--goal", "Sort", code=2)

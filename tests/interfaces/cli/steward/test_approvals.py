@@ -132,6 +132,6 @@ def test_forbidden_publication_names_its_rule_and_creates_no_request(
 ) -> None:
     network.sign_test_policy(tmp_path)
     with Peer.open(home=str(tmp_path / "cores")) as core:
-        with pytest.raises(HumanNeededError, match="publish announcement"):
-            core.announce("x")
+        with pytest.raises(HumanNeededError, match="publish note"):
+            core.send("all", "x")
         assert list_approvals(core.local) == []

@@ -15,7 +15,7 @@ HOURLY_REPLY_LIMIT = 20
 class EffectsChecker(Checker):
     """Check that every processed item had the effects that its kind requires in that home.
 
-    - An insight or announcement is indexed under its topics, and an opinion is linked to its
+    - An insight is indexed under its topics, and an opinion is linked to its
       target. An alert opens a problem, or resolves one if it is the author's all-clear.
     - A question gets at most one answer from a peer, and only if that peer has an insight on its
       subject. If all peers were asked, only the insight's author answers. The author must answer,
@@ -41,7 +41,7 @@ class EffectsChecker(Checker):
             )
         kind, author, audience = row
         item = instance.read_item(item_id)
-        if kind in ("insight", "announcement"):
+        if kind == "insight":
             self._check_insight(instance, item_id, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
             condition = "target = ? AND source = (SELECT row_id FROM node WHERE id = ?)"
