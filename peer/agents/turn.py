@@ -106,7 +106,7 @@ class _Operations(Protocol):
     ) -> Sent: ...
     def recall(self, query: str, *, limit: int) -> RecallResult: ...
     def rate(self, id: str, verdict: Verdict, *, reason: str) -> Sent: ...
-    def alert(self, text: str, *, severity: Severity) -> Sent: ...
+    def alert(self, text: str, *, severity: Severity = ..., resolve: str = ...) -> Sent: ...
 
 
 # Users see `Turn[Peer]`. The class `Peer` lies above this package, so the callers supply it.
@@ -328,6 +328,15 @@ class Turn(Generic[PeerT]):
     def alert(self, text: str, severity: Severity = "critical") -> str:
         """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
         return self._operations.alert(text, severity=severity).ids[0]
+
+    def resolve_alert(self, id: str, text: str = "resolved") -> None:
+        """Tell everyone that the problem of one of the agent's own alerts is over.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: It is not that of an alert which the agent has raised.
+        """
+        self._operations.alert(text, resolve=id)
 
     def add_routine(
         self, text: str, *, at: datetime | timedelta | str = "", every: str = ""

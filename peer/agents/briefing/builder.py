@@ -60,6 +60,7 @@ MAX_ENTRIES = 5  # For limited sections, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
 MAX_ROUTINES = 10
 MAX_PROPOSALS = 10
+MAX_ALERTS = 5
 MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
@@ -144,6 +145,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         budget=TurnBudget(
             dollars=compute_remaining_budget(peer) / 1e6, turns=count_remaining_turns(peer)
         ),
+        open_alerts=keep_first("open_alerts", _list_open_alerts(peer), MAX_ALERTS),
         omitted={name: count for name, count in omitted.items() if count},
         sections=sections,
         request=turn.request_id,
@@ -173,6 +175,13 @@ def _describe_run(peer: LocalPeer, row: Row) -> Row:
         "due_at": format_timestamp(run.due_at),
         "is_continued": bool(cause.is_served),
     }
+
+
+def _list_open_alerts(peer: LocalPeer) -> list[QuotedMessage]:
+    return [
+        QuotedMessage(id=alert_id, sender=peer.name, text=one_line(text, _LINE_CHARS))
+        for alert_id, text in reversed(peer.home.messages.list_open_alerts(("warn", "critical")))
+    ]
 
 
 def _list_coming_routines(peer: LocalPeer) -> list[RoutineStatus]:

@@ -294,6 +294,7 @@ class TurnBriefing(JsonModel):
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         routines: The next routines and reminders. Their texts may be cut.
         proposals: The proposed changes that are unfinished, or were decided recently.
+        open_alerts: The warnings and critical alerts that it has raised and not resolved.
         goals: The signed goals.
         values: The signed values.
         team: The trusted peers, the agents first.
@@ -331,6 +332,7 @@ class TurnBriefing(JsonModel):
     omitted: dict[str, int]
     sections: dict[str, Any]
     request: str = ""
+    open_alerts: Sequence[QuotedMessage] = ()
 
     @property
     def is_restricted(self) -> bool:

@@ -37,7 +37,8 @@ def find_open_alert(peer: LocalPeer, bodies: Sequence[Body]) -> list[str]:
     match bodies:
         case [Alert(text=text, severity=severity)]:
             severities = _SEVERITIES[_SEVERITIES.index(severity) :]
-            return peer.home.messages.list_open_alert_ids(text, severities)[:1]
+            alerts = peer.home.messages.list_open_alerts(severities)
+            return [alert_id for alert_id, open_text in alerts if open_text == text][:1]
     return []
 
 

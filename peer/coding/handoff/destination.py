@@ -13,6 +13,7 @@ from peer.coding.tasks.dispatch.engine_offers import (
     validate_remote_engine,
 )
 from peer.coding.tasks.policy.provenance import classify_for_tasks
+from peer.coding.tasks.policy.workers import refuse_agent
 from peer.coding.tasks.progress.machines import reports_sandbox
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission.destination import describe_obstacle
@@ -75,6 +76,7 @@ def require_trusted_recipient(peer: LocalPeer, name: str) -> None:
     """Raise HumanNeededError unless a peer is the local one ("") or shares a squad with it."""
     if peer.short_name(name) in ("", peer.name):
         return
+    refuse_agent(peer, name)
     party = classify_for_tasks(peer, peer.full_address(name))
     if not is_allowed(Action.RECEIVE_CONVERSATION, [party]):
         raise HumanNeededError(

@@ -37,7 +37,10 @@ class CodingTurnHooks(TurnHooks):
     """The part of tasks in turns. Each of an agent's tasks has a cause of the kind `task`."""
 
     awaited_work = MappingProxyType({"task": "waiting for its task"})
-    command_hints = ("peer do TEXT (a background task; its end wakes you)",)
+    command_hints = (
+        "peer do TEXT (a background task; its end wakes you)",
+        "peer task show ID (or: log ID, tell ID TEXT, cancel ID)",
+    )
 
     def list_happened_causes(self, peer: LocalPeer) -> list[Cause]:
         """Return the causes whose tasks have ended."""

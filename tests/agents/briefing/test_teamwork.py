@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer import Turn
+from soma_protocol.errors import UsageError
 from tests.support.agents.turn_helpers import rest
 from tests.support.turns import OWNER, Team
 
@@ -46,3 +47,24 @@ def test_record_counts_ratings_by_topic_and_raises_the_reputation(make_team) -> 
     before, after = (briefing.team[0] for briefing in team.briefings["user"])
     assert [(row["topic"], row["helped"]) for row in after["record"]] == [("prices", 1)]
     assert after["reputation"] > before["reputation"]
+
+
+def test_agent_sees_and_resolves_only_its_own_alerts(make_team) -> None:
+    raised: list[str] = []
+
+    def watch(turn: Turn) -> None:
+        for alert in turn.briefing.open_alerts:
+            turn.resolve_alert(alert.id)
+        if not raised:
+            raised.append(turn.alert("The boiler is off.", "warn"))
+
+    team = make_team(watcher=watch, other=rest)
+    for name in ("watcher", "other"):
+        wake(team, name)
+    assert list(team.briefings["other"][-1].open_alerts) == []
+    with pytest.raises(UsageError):
+        team.api("other").alert(resolve=raised[0])
+    for _ in range(2):
+        wake(team, "watcher")
+    listed = [[alert.id for alert in each.open_alerts] for each in team.briefings["watcher"]]
+    assert listed == [[], raised, []]

@@ -20,7 +20,8 @@ from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_a
 from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.lifecycle.states import OPEN_STATES
-from peer.coding.tasks.operations.do import do
+from peer.coding.tasks.operations import task as operations
+from peer.coding.tasks.operations.do import TaskOptions, do
 from peer.coding.tasks.operations.task import get_task
 from peer.coding.tasks.policy.workers import is_worker
 from peer.coding.tasks.storage.rows import Task
@@ -30,6 +31,7 @@ from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.tools import turn_tools
 from peer.coding.tasks.turns import tasks
 from peer.coding.tasks.turns.task_records import list_ended_tasks
+from peer.coding.tasks.views.task_notes import is_from_submitter
 from peer.coding.tasks.wire.tasks import FINISHED_STATES
 from peer.coding.tasks.worker.loop import run_slot
 from peer.home.caller import TURN_VARIABLE
@@ -38,7 +40,7 @@ from peer.interfaces.views.agents import list_agent_items
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import add_goal, retire_goal, sign_draft
 from soma_protocol import DAY_MS, HOUR_MS
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.governance.documents import Rule
 from tests.agents.conftest import make_team
 from tests.support.homes import tasks as homes
@@ -416,3 +418,62 @@ def test_simulated_agent_cannot_add_a_task() -> None:
 def test_agent_offers_to_run_no_task(team: Team) -> None:
     team.run(3)
     assert not is_worker(team[OWNER], AGENT)
+
+
+@pytest.mark.parametrize("option", ["on", "reviewer"])
+@pytest.mark.parametrize("name", [AGENT, f"{AGENT}@lab.eu"])
+def test_task_for_an_agent_is_refused(team: Team, option: str, name: str) -> None:
+    """TEAM-82."""
+    with pytest.raises(UsageError, match="peer send"):
+        do(team[OWNER], "Count the kettles", options=TaskOptions(**{option: name}))
+    assert homes.list_tasks(team[OWNER], *OPEN_STATES, *FINISHED_STATES) == []
+
+
+def test_task_in_an_agents_home_is_refused(team: Team) -> None:
+    """TEAM-82."""
+    with pytest.raises(UsageError):
+        do(team[AGENT], "Count the kettles")
+
+
+def test_agent_inspects_adds_to_and_cancels_its_task(team: Team) -> None:
+    task_id = add(team, "Count the invoices")
+
+    def steer(turn: Turn) -> list[str]:
+        agent = turn.peer.local
+        for _ in range(2):
+            operations.tell_task(agent, task_id[:8], "Only those of May")
+        assert [task.id for task in operations.list_tasks(agent)] == [task_id]
+        assert operations.read_log(agent, task_id) == []
+        states = [operations.show_task(agent, task_id).state]
+        return states + [operations.cancel_task(agent, task_id)[0].state for _ in range(2)]
+
+    assert act(team, steer) == ["open", "cancelled", "cancelled"]
+    [task] = list_tasks(team)
+    [note] = homes.list_task_notes(team[OWNER], task)
+    assert (note.sender, note.text) == (team[AGENT].address, "Only those of May")
+    assert is_from_submitter(team[OWNER], task, note)
+
+
+def test_agent_cannot_reach_the_tasks_of_others(make_team) -> None:
+    """TEAM-82."""
+    team = make_team(planner=lambda turn: None, other=delegate)
+    add_internal_task(team[OWNER], "Paint the shed")
+    team.api().send("other", "Do the books.")
+    team.run()
+    before = homes.list_tasks(team[OWNER], *OPEN_STATES)
+    assert len(before) == 2
+    assert operations.list_tasks(team[AGENT], everything=True) == []
+    for task in before:
+        for operation in (operations.show_task, operations.read_log, operations.cancel_task):
+            with pytest.raises(NotFoundError):
+                operation(team[AGENT], task.id)
+        with pytest.raises(NotFoundError):
+            operations.tell_task(team[AGENT], task.id, "Stop.")
+    assert homes.list_tasks(team[OWNER], *OPEN_STATES) == before
+
+
+def test_agent_cannot_add_to_a_task_that_needs_an_approval(team: Team) -> None:
+    """TEAM-82."""
+    task_id = add(team, "Delete the old invoices", risky=True)
+    error = act(team, lambda turn: operations.tell_task(turn.peer.local, task_id, "And the new."))
+    assert isinstance(error, HumanNeededError)

@@ -36,7 +36,7 @@ from peer.coding.tasks.lifecycle.leases import get_advertised_capacity
 from peer.coding.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.coding.tasks.policy.provenance import has_doubtful_predecessor, list_task_parties
 from peer.coding.tasks.policy.succession import find_acting_coordinator
-from peer.coding.tasks.policy.workers import accepts_tasks, describe_non_worker
+from peer.coding.tasks.policy.workers import accepts_tasks, describe_non_worker, refuse_agent
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
@@ -116,6 +116,8 @@ def validate_remote_task(
     """
     if options.on == ALL:
         raise UsageError("a task runs on one peer; use --on NAME or --squad SQUAD")
+    if options.on:
+        refuse_agent(peer, options.on)
     if method in LOCAL_ONLY_METHODS:
         raise UsageError(f"method {method} can only run locally; remove --on and --squad")
     if len(canonical.encode([text + options.check])) > _MAX_TEXT_BYTES:

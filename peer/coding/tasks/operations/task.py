@@ -2,7 +2,8 @@
 
 The functions raise `NotFoundError` for an unknown task, and `UsageError` for an ambiguous prefix or
 a task whose state does not allow the change. They import their dependencies lazily, because
-`peer task list` loads this module.
+`peer task list` loads this module. An agent lists, shows, tells and cancels only the tasks that it
+has started, through `peer.coding.tasks.turns.control`.
 """
 
 from __future__ import annotations
@@ -23,8 +24,10 @@ from peer.coding.tasks.syncing import start_worker_for, sync_tasks
 from peer.coding.tasks.views import tasks as views
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.wire.tasks import PLAN
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import require_user
 from peer.home.text import Row
+from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
 from peer.interfaces.operation import CallerKind, Note, Result, operation
 from peer.interfaces.parameters import Id, Param, Text
@@ -65,6 +68,16 @@ def list_tasks(
         label: Only tasks with this label.
         limit: Maximum number of tasks.
     """
+    if is_agent_home(peer.home):
+        from peer.coding.tasks.turns import control
+
+        own = [
+            task
+            for task in control.list_tasks(peer)
+            if everything or task.state not in ("done", "cancelled")
+            if label in ("", *task.labels)
+        ]
+        return Result(own[:limit], format_task_list(own[:limit], len(own), everything=everything))
     warning = sync_tasks(peer) or find_record_lag(peer)
     refresh_results(peer)
     tasks = [
@@ -130,6 +143,12 @@ def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
 
     These include its state, attempts, events, cost, notes, files and result.
     """
+    if is_agent_home(peer.home):
+        from peer.coding.tasks.turns import control
+
+        task = control.get_task(peer, id)
+        quote = format_quoted_text(task.details["outcome"] or task.text)
+        return Result(task, [format_change(task, task.state), *quote])
     lag = sync_tasks(peer) or find_record_lag(peer)
     task = get_task(peer, id, for_review=True)
     task = replace(task, details=task.details | {"outdated": lag})
@@ -163,11 +182,16 @@ def read_log(
     from peer.coding.tasks.transfer.attempt_logs import read_last_lines
     from peer.coding.tasks.transfer.live_output import is_output_current
 
-    task = get_task(peer, id)
-    log = read_last_lines(task.details["folder"], lines)
     warning = None
-    if not is_output_current(peer, peer.home[TaskStore].get(task.id)):
-        warning = "the task is running on another peer; add --follow for its latest output"
+    if is_agent_home(peer.home):
+        from peer.coding.tasks.turns import control
+
+        log = control.read_log(peer, id, lines)
+    else:
+        task = get_task(peer, id)
+        log = read_last_lines(task.details["folder"], lines)
+        if not is_output_current(peer, peer.home[TaskStore].get(task.id)):
+            warning = "the task is running on another peer; add --follow for its latest output"
     # The log is untrusted, so commands in it are not completed.
     return Result(log, (Verbatim(sanitize_text(line)) for line in log), [warning], {"lines": log})
 
@@ -181,6 +205,11 @@ def tell_task(
     peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
 ) -> Result[TaskSummary]:
     """Send TEXT as a note to the agent that runs or will run a task."""
+    if is_agent_home(peer.home):
+        from peer.coding.tasks.turns import control
+
+        task = control.tell_task(peer, id, text)
+        return Result(task, [format_change(task, "gets your note")])
     [task] = start_worker_for(peer, [_submit(peer, id, "tell", text, chat_message=chat_message)])
     change = "note sent to the agent" if task.state == "running" else "note saved for the agent"
     if task.state == "running" and task.runner == task.worker:
@@ -248,6 +277,10 @@ def cancel_task(
     """
     from peer.coding.tasks.submission.commands import cancel_plan
 
+    if is_agent_home(peer.home):
+        from peer.coding.tasks.turns import control
+
+        return _report([control.cancel_task(peer, id, reason)], "is cancelled")
     current = _get_current(peer, id)
     if chat_message and current.state == "done":
         raise UsageError("that task is done; merge or cancel it in a terminal")

@@ -15,6 +15,7 @@ from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import is_in_this_home
 from peer.trust.governance.squads import is_owner_squad, list_squad_members, list_squad_workers
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import STEWARD_ROLE
 
 
@@ -48,9 +49,25 @@ def accepts_tasks(peer: LocalPeer, name: str, submitter: str = "") -> bool:
         submitter: The submitter's full address, or "" for the local peer.
     """
     address = peer.full_address(name)
+    if _is_agent(peer, name):
+        return False
     if address == (submitter or peer.address) or is_worker(peer, peer.short_name(address)):
         return True
     return is_in_this_home(peer, address) and is_in_this_home(peer, submitter)
+
+
+def _is_agent(peer: LocalPeer, name: str) -> bool:
+    member = get_authorization(peer).find_member(peer.short_name(peer.full_address(name)))
+    return member is not None and bool(member.host)
+
+
+def refuse_agent(peer: LocalPeer, name: str) -> None:
+    """Raise `UsageError` if a name or an address is an agent's, because no agent runs tasks."""
+    if _is_agent(peer, name):
+        raise UsageError(
+            f"{name} is an agent, and only machines run tasks",
+            f"give it work with `peer send {name} TEXT --kind question`",
+        )
 
 
 def may_use_pool(peer: LocalPeer, options: TaskOptions) -> bool:

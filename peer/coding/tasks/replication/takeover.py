@@ -18,7 +18,7 @@ from peer.coding.tasks.lifecycle.incidents import record_incident
 from peer.coding.tasks.lifecycle.review_records import sum_review_cost
 from peer.coding.tasks.lifecycle.states import is_unaccepted
 from peer.coding.tasks.policy.succession import is_eligible_standby
-from peer.coding.tasks.policy.workers import accepts_tasks, describe_non_worker
+from peer.coding.tasks.policy.workers import accepts_tasks, describe_non_worker, refuse_agent
 from peer.coding.tasks.progress.machines import find_absence
 from peer.coding.tasks.replication import coordinator, replica
 from peer.coding.tasks.repository.repositories import name_queue
@@ -64,6 +64,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
     new = peer.full_address(destination)
     if new != peer.address:
         resolve_recipient(peer, get_authorization(peer), destination)
+    refuse_agent(peer, destination)
     if old == new:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
     if new != peer.address and not can_assign_to(peer, new):

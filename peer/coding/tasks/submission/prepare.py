@@ -28,7 +28,7 @@ from peer.coding.tasks.git.working_tree import TreeSnapshot
 from peer.coding.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.coding.tasks.policy.confinement import describe_missing_confinement
 from peer.coding.tasks.policy.provenance import get_calling_task, list_readers
-from peer.coding.tasks.policy.workers import list_possible_workers
+from peer.coding.tasks.policy.workers import list_possible_workers, refuse_agent
 from peer.coding.tasks.progress.assess import assess_tasks
 from peer.coding.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
@@ -57,6 +57,7 @@ from peer.engines.selection import billing
 from peer.engines.selection.engines import get_engine
 from peer.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.engines.wire import Level
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
@@ -185,6 +186,11 @@ def prepare_tasks(
     check_utf8(key or "", "the key")
     if get_agent_name(peer.caller) == TURN_PROGRAM and not origin.turn_agent:
         raise UsageError("a turn adds only single tasks; use `peer do TEXT` or `Turn.add_task`")
+    if is_agent_home(peer.home):  # An agent's own tasks are submitted by its host.
+        raise UsageError(
+            f"{peer.name} is an agent, and only machines run tasks",
+            "leave out --as, and give it work with the command send",
+        )
     parent = parent or get_calling_task(peer)
     if channel == "agent":
         origin = replace(origin, by_agent=True)
@@ -291,8 +297,9 @@ def _validate_reports(prepared: PreparedTasks) -> None:
 
 
 def _require_present(peer: LocalPeer, options: TaskOptions) -> None:
-    """Raise UsageError if a named worker or reviewer has announced that it has left."""
+    """Raise UsageError if a named worker or reviewer is an agent, or has left."""
     for name in map(peer.short_name, filter(None, (options.on, options.reviewer))):
+        refuse_agent(peer, name)
         neighbour = peer.home.neighbours.all().get(name)
         if neighbour is not None and neighbour.lifecycle == "left":
             raise UsageError(

@@ -391,7 +391,7 @@ def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:
                 "id": task.id,
                 "state": task.state,
                 "text": one_line(task.text, _SUMMARY_CHARS),
-                "result": truncate(_describe_result(agent, host, task), max_chars),
+                "result": truncate(describe_result(agent, host, task), max_chars),
             }
             entries.append(((task.id in given_ids, not task.is_finished, task.since_ms), row))
     for cause in _list_refusals(agent):
@@ -401,17 +401,22 @@ def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:
     return [row for _, row in sorted(entries, key=lambda entry: entry[0], reverse=True)]
 
 
-def _describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
+def describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
     """Return a task's result, or the reason for its state, unless a stranger had a part in it."""
     if task.awaiting_approval:
         return "It needs a steward's approval."
-    if not allows(agent, Action.SHOW_TASK, "", *_list_contributors(host, task)):
+    if not may_read_task(agent, host, task):
         return "Not shown, because a peer that you do not trust has worked on it."
     if task.state != "done":
         return task.question or task.reason
     is_unmerged = task.code.landed and not task.is_merged
     remark = "(Its commits wait until your owner merges them.)\n" if is_unmerged else ""
     return remark + (task.result or "")
+
+
+def may_read_task(agent: LocalPeer, host: LocalPeer, task: Task) -> bool:
+    """Return whether an agent trusts every peer that had a part in its task."""
+    return allows(agent, Action.SHOW_TASK, "", *_list_contributors(host, task))
 
 
 def _list_contributors(host: LocalPeer, task: Task) -> set[str]:

@@ -21,6 +21,8 @@ def is_from_submitter(peer: LocalPeer, task: Task, note: TaskNote) -> bool:
     """Return whether a note comes from the user, or from a peer or task that ordered the work."""
     if note.author in ("", task.submitter, task.coordinator, peer.address):
         return True
+    if task.origin.turn_agent and note.author == peer.full_address(task.origin.turn_agent):
+        return True
     ancestors = peer.home[TaskStore].list_ancestry(task)[1:]
     return any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
 

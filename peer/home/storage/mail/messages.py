@@ -202,21 +202,21 @@ class MessageStore(Store):
             max_items,
         )
 
-    def list_open_alert_ids(self, text: str, severities: Sequence[str]) -> list[str]:
-        """Return the local peer's published alerts with a text that it has not resolved."""
+    def list_open_alerts(self, severities: Sequence[str]) -> list[tuple[str, str]]:
+        """Return the id and text of each unresolved alert of the local peer, oldest first."""
         rows = self._db.read(
-            "SELECT id FROM item WHERE is_local = 1 AND audience = 'all' AND kind = 'alert'"
+            "SELECT id, json_extract(CAST(data AS TEXT), '$.body.text') FROM item"
+            " WHERE is_local = 1 AND audience = 'all' AND kind = 'alert'"
             " AND state IN ('held', 'waiting', 'paged') AND thread = id"
-            " AND json_extract(CAST(data AS TEXT), '$.body.text') = ?"
             " AND json_extract(CAST(data AS TEXT), '$.body.severity')"
             f" IN ({make_placeholders(severities)}) AND NOT EXISTS"
             " (SELECT 1 FROM item AS later WHERE later.thread = item.id"
             " AND later.thread <> later.id AND later.is_local = 1 AND later.kind = 'alert'"
-            " AND json_extract(CAST(later.data AS TEXT), '$.body.severity') = 'info')",
-            text,
+            " AND json_extract(CAST(later.data AS TEXT), '$.body.severity') = 'info')"
+            " ORDER BY +row_id",
             *severities,
         )
-        return [item_id for (item_id,) in rows]
+        return [(item_id, text) for item_id, text in rows]
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """Return up to `max_items` published items among the last `window` stored, newest first."""

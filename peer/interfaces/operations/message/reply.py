@@ -61,8 +61,9 @@ def reply(
         Tool(
             ["turn"],
             "raise_alert",
-            "Tell everyone about a problem. critical wakes your teammates and notifies your owner.",
-            "text severity",
+            "Tell everyone about a problem. critical wakes your teammates and notifies your owner."
+            " resolve: the id of your alert that is over.",
+            "text severity resolve",
             {"severity": "critical"},
         )
     ],

@@ -14,6 +14,7 @@ from peer.coding.tasks.syncing import sync_tasks
 from peer.coding.tasks.transfer import live_output
 from peer.coding.tasks.transfer.attempt_logs import LogFollower
 from peer.coding.tasks.wire.tasks import SETTLED_STATES
+from peer.home.agent_facts import is_agent_home
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli.invocation import Invocation
@@ -33,6 +34,8 @@ def _show_log(invocation: Invocation, id: str, *, lines: int | None, follow: boo
     if not follow:
         result = read_log.run(peer, {"id": id, "lines": lines})
         print_operation_result(invocation, result, is_query=True)
+    elif is_agent_home(peer.home):
+        raise UsageError("an agent is woken when its task ends; remove --follow")
     elif lines is not None:
         raise UsageError("-n cannot be combined with --follow; remove one of them")
     else:
