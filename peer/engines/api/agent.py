@@ -17,12 +17,13 @@ from peer.engines.api.history import Json, Message, SessionLog, ToolCall
 from peer.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
 from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
 from peer.engines.interface.transcript import (
+    UNKNOWN_CHANGE,
     TranscriptEntry,
     format_tool_input,
     summarize_call,
 )
 from peer.engines.providers import Provider
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 MAX_ROUNDS = 500
 _MAX_REPEATED_ROUNDS = 10
@@ -43,6 +44,10 @@ _TRUNCATED = (
     " steps."
 )
 _EMPTY = "Your last reply had neither text nor a tool call. Continue."
+_UNSENT = (
+    "Your last reply was empty, and nobody has received the text that you wrote beside your tool"
+    " calls. Write your whole final text now, or only NO_REPLY if there is nothing to send."
+)
 NO_ACTION_REMARK = "[No action was taken: this model lacks tool support, and called no tool.]"
 # The reserved words of `peer.agents.final_text`, which is too costly to load in this process.
 _RESERVED_TEXT = re.compile(r"[\W_]*(?:(?:NO_REPLY|HEARTBEAT_OK|UNKNOWN)[\W_]*)?")
@@ -141,9 +146,14 @@ class ApiAgent:
         return f"{NO_ACTION_REMARK}\n{text}"  # A preview shows only the first lines.
 
     def _request_usable_reply(self) -> Message:
-        """Return a complete reply, asking again after one that is truncated or empty."""
+        """Return a complete reply, asking again after one that is truncated or empty.
+
+        A model may take the text beside its calls for its answer, and then end with an empty reply.
+        It is asked once more, and after another empty reply that text is the answer.
+        """
         setup = self._setup
         reminder: list[Message] = []
+        unsent_text = "" if setup.client.is_task else self._collect_unsent_text()
         for _ in range(_MAX_UNUSABLE_REPLIES):
             self._check_budget()
             messages = [*self._log.messages, *reminder]
@@ -157,14 +167,28 @@ class ApiAgent:
             if reply.is_truncated:
                 if reply.output_tokens < MAX_OUTPUT_TOKENS:  # The context may have ended.
                     setup.client.reduce_context(messages)
-            elif message.text or message.calls or self._has_submitted:
+            elif message.text or message.calls or (self._has_submitted and not unsent_text):
                 return message
+            elif unsent_text and reminder:
+                return replace(message, text=unsent_text)
+            elif unsent_text:
+                reminder = [Message("user", _UNSENT)]
+                continue
             reminder = [Message("user", _TRUNCATED if reply.is_truncated else _EMPTY)]
         if reply.is_truncated:
             raise ModelError(
                 "the replies were truncated; raise the server's output limit or context size"
             )
         raise ModelError("the model's replies were empty or had only reasoning; try another model")
+
+    def _collect_unsent_text(self) -> str:
+        """Return the texts beside the calls since the last answer or reserved word."""
+        texts: list[str] = []
+        for reply in self._log.messages:
+            if reply.role == "assistant" and (reply.text or not reply.calls):
+                is_unsent = reply.calls and not _RESERVED_TEXT.fullmatch(reply.text)
+                texts = [*texts, reply.text] if is_unsent else []
+        return "\n\n".join(dict.fromkeys(texts))
 
     def _add_usage(self, reply: ModelReply) -> None:
         self._log.add_usage(reply.input_tokens + reply.output_tokens, self._compute_cost(reply))
@@ -192,8 +216,10 @@ class ApiAgent:
 
     def _abandon_pending_calls(self) -> None:
         for call in self._log.list_pending_calls():
-            is_started = call.id in self._log.started_call_ids
-            self._log.finish_call(call, _UNKNOWN_OUTCOME if is_started else _NOT_RUN)
+            if call.id in self._log.started_call_ids:
+                self._log.finish_call(call, _UNKNOWN_OUTCOME, change=UNKNOWN_CHANGE)
+            else:
+                self._log.finish_call(call, _NOT_RUN)
 
     def _run_pending_calls(self) -> None:
         for call in self._log.list_pending_calls():
@@ -204,7 +230,7 @@ class ApiAgent:
             entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)
             self._setup.emit(EngineEvent(text=summarize_call(entry), transcript=(entry,), calls=1))
             result = self._run_call(call)
-            self._log.finish_call(call, result.text or "[No output.]", result.image)
+            self._log.finish_call(call, result.text or "[No output.]", result.image, result.change)
             # A turn needs no closing call, so after any tool it may have nothing more to say.
             may_close = call.name in _CLOSING_TOOLS or not self._setup.client.is_task
             self._has_submitted |= may_close and not result.is_error

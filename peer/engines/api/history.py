@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import field
+from functools import partial
+from itertools import product
 from typing import Any, Literal, NamedTuple
 
 from peer.platform.files import sync_file
@@ -17,6 +19,9 @@ from soma_protocol.records import record, replace
 
 Json = dict[str, Any]
 _MIN_KEPT_CHARS = 400
+_MIN_ARGUMENT_CHARS = 100
+_LOCAL_CHANGE_TOOLS = ("shell", "write_file", "edit_file")
+_OMITTED = "[Omitted to fit your context.]"
 _MAX_IMAGES = 5
 
 
@@ -47,6 +52,8 @@ class Message:
         extras: Further parts of a reply that the server may expect back, such as signed reasoning.
         results: The output of each finished call, by its ID.
         images: The `data:` URL of each image, by the ID of the call that returned it.
+        changes: The status of each call that has changed something outside the working directory,
+            or may do so, by its ID.
     """
 
     role: Literal["system", "user", "assistant"]
@@ -55,6 +62,7 @@ class Message:
     extras: Mapping[str, Any] = field(default_factory=dict)
     results: Mapping[str, str] = field(default_factory=dict)
     images: Mapping[str, str] = field(default_factory=dict)
+    changes: Mapping[str, str] = field(default_factory=dict)
 
 
 class SessionLog:
@@ -103,9 +111,9 @@ class SessionLog:
         """Log that a call of the last reply is about to run."""
         self._append_entry(started=call.id)
 
-    def finish_call(self, call: ToolCall, output: str, image: str = "") -> None:
-        """Log the output of a call of the last reply, and any image as a `data:` URL."""
-        self._append_entry(finished=call.id, output=output, image=image)
+    def finish_call(self, call: ToolCall, output: str, image: str = "", change: str = "") -> None:
+        """Log the output of a call of the last reply. See `ToolResult` for the other arguments."""
+        self._append_entry(finished=call.id, output=output, image=image, change=change)
 
     def list_pending_calls(self) -> list[ToolCall]:
         """Return the calls of the last reply that have no result yet."""
@@ -145,7 +153,12 @@ class SessionLog:
             images = dict(self.messages[-1].images)
             if image := entry.get("image"):
                 images[entry["finished"]] = image
-            self.messages[-1] = replace(self.messages[-1], results=results, images=images)
+            changes = dict(self.messages[-1].changes)
+            if change := entry.get("change"):
+                changes[entry["finished"]] = change
+            self.messages[-1] = replace(
+                self.messages[-1], results=results, images=images, changes=changes
+            )
         else:
             self.tokens += entry["tokens"]
             self.micro_usd += entry["micro_usd"]
@@ -184,38 +197,75 @@ def measure_replies(messages: Sequence[Message]) -> int:
 def trim_messages(messages: Sequence[Message], max_chars: int) -> list[Message]:
     """Reduce the replies and their results to about `max_chars`, keeping all prompts and notes.
 
-    Old tool output is shortened first, then old replies are dropped, and only then is the output
-    of the last reply shortened.
+    Old tool output is shortened first, then old replies are reduced to their changes, and only then
+    is the output of the last reply shortened. Each of `Message.changes` stays with its status, even
+    if that exceeds the limit (CALL-20). The latest commands and edits get a quarter of the room.
     """
     kept = dict(enumerate(messages))
     indexes = [index for index, message in kept.items() if message.role == "assistant"]
     excess = measure_replies(messages) - max_chars
-    for index in indexes[:-1]:
+    local_ids = _select_local_changes(messages, max_chars // 4)
+    steps: list[Callable[[Message], Message]] = [
+        partial(_shorten_reply, max_chars=_MIN_KEPT_CHARS),
+        partial(_reduce_to_changes, local_ids=local_ids, max_chars=_MIN_KEPT_CHARS),
+    ]
+    for step, index in product(steps, indexes[:-1]):
         if excess > 0:
-            kept[index] = _shorten_reply(messages[index], _MIN_KEPT_CHARS)
-            excess -= measure_replies([messages[index]]) - measure_replies([kept[index]])
-    for index in indexes[:-1]:
-        if excess > 0:
-            excess -= measure_replies([kept.pop(index)])
-    if excess > 0 and indexes:
-        last = kept[indexes[-1]]
-        share = max(max_chars // (len(last.calls) + 1), _MIN_KEPT_CHARS)
-        kept[indexes[-1]] = _shorten_reply(last, share)
-    return list(kept.values())
+            excess -= _replace_reply(kept, index, step(messages[index]))
+    for index in indexes[-1:] if excess > 0 else ():
+        share = max(max_chars // (len(kept[index].calls) + 1), _MIN_KEPT_CHARS)
+        _replace_reply(kept, index, _shorten_reply(kept[index], share))
+    if measure_replies([kept[index] for index in indexes[:-1] if index in kept]) > max_chars:
+        for index in indexes[:-1]:
+            reduced = _reduce_to_changes(messages[index], local_ids, _MIN_ARGUMENT_CHARS)
+            _replace_reply(kept, index, reduced)
+    return [kept[index] for index in sorted(kept)]
+
+
+def _replace_reply(kept: dict[int, Message], index: int, reply: Message) -> int:
+    """Replace a reply, or drop it if nothing is left, and return the number of characters saved."""
+    old_size = measure_replies([kept.pop(index)]) if index in kept else 0
+    if not (reply.text or reply.calls):
+        return old_size
+    kept[index] = reply
+    return old_size - measure_replies([reply])
+
+
+def _select_local_changes(messages: Sequence[Message], max_chars: int) -> set[str]:
+    """Return the IDs of the latest commands and edits that fit without their output."""
+    selected = set()
+    for call in reversed([call for message in messages for call in message.calls]):
+        if call.name in _LOCAL_CHANGE_TOOLS:
+            max_chars -= len(json.dumps([_shorten_call(call, _MIN_KEPT_CHARS), _OMITTED]))
+            if max_chars < 0:
+                break
+            selected.add(call.id)
+    return selected
+
+
+def _reduce_to_changes(reply: Message, local_ids: Collection[str], max_chars: int) -> Message:
+    """Return only a reply's changes and its calls in `local_ids`, without their output."""
+    calls = [call for call in reply.calls if call.id in reply.changes or call.id in local_ids]
+    results = {call.id: f"{reply.changes.get(call.id, '')} {_OMITTED}".lstrip() for call in calls}
+    calls = [_shorten_call(call, max_chars) for call in calls]
+    return Message("assistant", "", calls, results=results)
 
 
 def _shorten_reply(reply: Message, max_chars: int) -> Message:
-    def shorten(value: Any) -> Any:
-        if not isinstance(value, str) or len(value) <= max_chars:
-            return value
-        half = max_chars // 2
-        return f"{value[:half]}\n[Omitted to fit your context.]\n{value[-half:]}"
+    calls = [_shorten_call(call, max_chars) for call in reply.calls]
+    results = {call_id: _shorten(output, max_chars) for call_id, output in reply.results.items()}
+    return replace(reply, text=_shorten(reply.text, max_chars), calls=calls, results=results)
 
-    calls = [
-        call._replace(arguments={key: shorten(value) for key, value in call.arguments.items()})
-        if call.arguments
-        else call
-        for call in reply.calls
-    ]
-    results = {call_id: shorten(output) for call_id, output in reply.results.items()}
-    return replace(reply, text=shorten(reply.text), calls=calls, results=results)
+
+def _shorten_call(call: ToolCall, max_chars: int) -> ToolCall:
+    if not call.arguments:
+        return call
+    arguments = {key: _shorten(value, max_chars) for key, value in call.arguments.items()}
+    return call._replace(arguments=arguments)
+
+
+def _shorten(value: Any, max_chars: int) -> Any:
+    """Return a JSON value if it is short, or else the start and the end of its text."""
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    half = max_chars // 2
+    return value if len(text) <= max_chars else f"{text[:half]}\n{_OMITTED}\n{text[-half:]}"

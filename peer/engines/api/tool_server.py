@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import IO
 
 from peer.engines.api.tools import Json, Tool, ToolResult, ToolStartError
+from peer.engines.interface.transcript import CHANGE_KEY, UNKNOWN_CHANGE
 from peer.engines.json_fields import parse_object
 from peer.home.version import VERSION
 from peer.platform import relay
@@ -58,9 +59,10 @@ class ToolServer:
         try:
             result = self._send_request("tools/call", {"name": name, "arguments": arguments})
         except _RequestError as error:
-            return ToolResult(f"Error: {error}", True)
+            return ToolResult(f"Error: {error}", True, change=UNKNOWN_CHANGE)
         text = "\n".join(part.get("text", "") for part in result.get("content", ()))
-        return ToolResult(text, bool(result.get("isError")))
+        change = result.get("_meta", {}).get(CHANGE_KEY, "")
+        return ToolResult(text, bool(result.get("isError")), change=change)
 
     def _send_request(self, method: str, params: Json) -> Json:
         self._request_id += 1

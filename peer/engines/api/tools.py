@@ -42,11 +42,18 @@ class Tool:
 
 @record
 class ToolResult:
-    """The output of a tool call. `image` is a `data:` URL, or empty."""
+    """The output of a tool call.
+
+    Attributes:
+        image: A `data:` URL, or empty.
+        change: If the call has changed something outside the working directory, or may do so, a
+            sentence with its status. It stays when the output no longer fits into the context.
+    """
 
     text: str
     is_error: bool = False
     image: str = ""
+    change: str = ""
 
 
 class ToolStartError(Exception):

@@ -19,6 +19,9 @@ from peer.home.text import one_line
 MAX_ENTRY_CHARS = 6_000
 MAX_TRANSCRIPT_BYTES = 64 << 20  # Per task. Further entries are discarded.
 _MAX_SUMMARY_CHARS = 200
+# In the `_meta` of a result of a turn's tool, the status of the change that the call has made.
+CHANGE_KEY = "peer/change"
+UNKNOWN_CHANGE = "Its outcome is unknown, so it may have taken effect."
 UNFINISHED_CALL = (
     "the turn ended before this call did"  # The error of a call with no known outcome.
 )

@@ -18,15 +18,18 @@ from peer.agents.connections.results import MAX_REPLY_CHARS, WAIT_ADVICE, CallRe
 from peer.agents.connections.store import OPEN_STATES
 from peer.agents.connections.transport import Call, ToolListing
 from peer.agents.definition.config import Connection
+from peer.engines.interface.transcript import CHANGE_KEY, UNKNOWN_CHANGE
+from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.mcp.toolbox import Toolbox
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
 Json = dict[str, Any]
 MAX_TOOLS = 100  # Some model APIs accept 128, including the agent's own.
 _MAX_LISTING_BYTES = 512 * 1024
 _MAX_NAME_CHARS = 52  # Model APIs accept 64, and agent programs add a prefix.
 _MAX_ADVICE_CHARS = 2_000
+_STATUS_CHARS = 120
 _API_DESCRIPTION = (
     "Send a request to one of your HTTP connections. Its credentials are added for you. path:"
     " what follows the base URL, such as /orders?page=2. data: the body; JSON gets its"
@@ -128,12 +131,24 @@ def _call_tool(turn_folder: str, server: str, tool: str, arguments: Json) -> Jso
 def _make_call(turn_folder: str, call: Call) -> Json:
     try:
         result = request_call(turn_folder, call)
-    except SomaError as error:
+    except (UsageError, NotFoundError, HumanNeededError) as error:
         return _build_result(str(error), is_error=True)
+    except SomaError as error:
+        return _build_result(str(error), is_error=True) | {"_meta": {CHANGE_KEY: UNKNOWN_CHANGE}}
     is_error = result.is_error or result.state not in ("done", *OPEN_STATES)
     reply = _build_result(_describe_result(result), is_error=is_error)
     reply["content"] += result.images
+    if result.id:
+        reply["_meta"] = {CHANGE_KEY: _describe_status(result)}
     return reply
+
+
+def _describe_status(result: CallResult) -> str:
+    """Return the sentence about a changing call that a model keeps when its context is full."""
+    status = f" (HTTP {result.status})" if result.status else ""
+    if result.state != "done":
+        return f"Call {result.id[:8]} is {result.state}: {one_line(result.text, _STATUS_CHARS)}"
+    return f"Call {result.id[:8]} was {'refused' if result.is_error else 'made'}{status}."
 
 
 def _describe_result(result: CallResult) -> str:

@@ -18,8 +18,10 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Semaphore, Thread
 from typing import IO, Any
 
+from peer.engines.interface.transcript import CHANGE_KEY
 from peer.home.caller import act_for_turn
 from peer.home.safe_call import call_safely
+from peer.home.text import one_line
 from peer.home.version import VERSION
 from peer.interfaces.mcp import runner
 from peer.interfaces.mcp.arguments import Json, build_schema, read_arguments
@@ -30,6 +32,8 @@ from soma_protocol.errors import HomeError
 MAX_REQUEST_BYTES = 16 << 20
 MAX_RUNNING_CALLS = 32  # Further calls wait for a free place.
 _PROTOCOL_VERSIONS = ("2024-11-05", "2025-03-26", "2025-06-18", "2025-11-25")
+_READING_TOOLS = ("recall", "read_message", "read_page")
+_STATUS_CHARS = 120
 # The error codes of JSON-RPC 2.0.
 _INVALID_REQUEST = -32600
 _UNKNOWN_METHOD = -32601
@@ -130,7 +134,9 @@ class TurnServer:
                 )
             finally:
                 tool_runner.close_peer()
-            return _build_result(text)
+            if handler.__name__ in _READING_TOOLS:
+                return _build_result(text)
+            return _build_result(text) | {"_meta": {CHANGE_KEY: one_line(text, _STATUS_CHARS)}}
 
         def call(arguments: Json) -> Json:
             results = SimpleQueue[Json]()
