@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from peer.bus.mail.cancel import Cancelled as Cancelled
     from peer.bus.mail.erase import Erased as Erased
     from peer.bus.mail.message import Message as Message
+    from peer.bus.mail.message import MessageAction as MessageAction
     from peer.bus.mail.save_attachments import Saved as Saved
     from peer.bus.mail.send import Sent as Sent
     from peer.bus.mail.trace import Event as Event
@@ -103,7 +104,7 @@ _MODULES = {
     "peer.agents.workspace.store": ("ProposedChange",),
     "peer.bus.mail.cancel": ("Cancelled",),
     "peer.bus.mail.erase": ("Erased",),
-    "peer.bus.mail.message": ("Message",),
+    "peer.bus.mail.message": ("Message", "MessageAction"),
     "peer.interfaces.views.models": (
         "ActionItem",
         "Goal",

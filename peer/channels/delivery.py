@@ -159,6 +159,7 @@ def _send_notification(
 
     if (text := mask(entry.text)) != entry.text:  # Nobody may approve what is partly hidden.
         entry = entry._replace(text=text, approval=None)
+    entry = entry._replace(actions=tuple(map(mask, entry.actions)))
     try:
         send_rest()
     except SendError as error:

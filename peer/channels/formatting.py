@@ -78,6 +78,7 @@ def format_notification(bot: Bot, notification: Notification) -> list[MessagePar
         message = OutgoingMessage(text, header=f"[about {agent}]")
     else:
         message = format_reply(text)
+    message = message._replace(footer=notification.action_text)
     return bot.split(_attach_files(bot, message, notification))
 
 

@@ -58,6 +58,7 @@ class Notification(NamedTuple):
         is_urgent: Whether it is sent during quiet hours.
         is_seen: Whether the user has read it elsewhere, so that it counts as sent.
         held_until_ms: If it must not be sent yet, the Unix time at which to look again.
+        actions: One line for each action that the message reports, which `text` only counts.
     """
 
     key: str
@@ -76,6 +77,12 @@ class Notification(NamedTuple):
     is_urgent: bool = False
     is_seen: bool = False
     held_until_ms: int = 0
+    actions: tuple[str, ...] = ()
+
+    @property
+    def action_text(self) -> str:
+        """The actions on lines that start with a tag. A text with such a line is always quoted."""
+        return "\n".join(f"[action] {line}" for line in self.actions)
 
 
 class ChatCommand(NamedTuple):

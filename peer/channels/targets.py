@@ -129,6 +129,8 @@ def load_target(url: str) -> Any:
 
 def _prepare_requests(peer: LocalPeer, url: str, notification: Notification) -> list[Request]:
     text, advice = notification.text, suggest_reading(peer, notification)
+    if notification.actions:
+        text += f"\n{notification.action_text}"
     if files := notification.files:
         names = one_line(", ".join(file.name for file in files), 200)
         text += f"\n{format_count(len(files), 'file')} cannot be sent here: {names}"

@@ -36,6 +36,7 @@ receipt_ranges_max = 64
 # Attachments.
 blob_bytes_max = (64 * 1024 + 16) * 1024  # One encrypted file, with 64 MiB of content.
 attachments_max = 16  # Per item.
+reported_calls_max = 50  # Per item.
 
 # Messages.
 item_id_chars = 26

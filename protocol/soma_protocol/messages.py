@@ -41,6 +41,7 @@ from soma_protocol.wire import (
 )
 
 Severity = Literal["info", "warn", "critical"]
+CallOutcome = Literal["done", "refused", "unknown", "held", "denied"]
 ItemKind = Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
 ApprovalId = Annotated[str, Matches(r"[a-z2-7]{16}", 16)]
@@ -565,6 +566,37 @@ class Attachment:
 
 
 @record(kw_only=True)
+class ReportedCall:
+    """A changing call as an agent's host reports it.
+
+    Attributes:
+        id: Its id, which is the same when it is reported again with another outcome.
+        call: The HTTP method or the MCP tool, followed by as much of the path as the reader may see.
+        remark: A detail of the outcome, such as `HTTP 422` or `withdrawn`.
+        arguments: The start of its body, only for the agent's owner.
+        agent: The name of the agent that made it, if that is not the item's author.
+        claimed_by: The name of another user's agent, if only its word supports the report.
+    """
+
+    id: ItemId
+    connection: Line
+    call: Line
+    outcome: CallOutcome
+    remark: Line | None = None
+    arguments: Line | None = None
+    agent: Line | None = None
+    claimed_by: Line | None = None
+
+
+@record(kw_only=True)
+class ActionList:
+    """The `calls` that a message reports, oldest first, and the number that did not fit."""
+
+    calls: Annotated[tuple[ReportedCall, ...], AtMost(limits.reported_calls_max)] = ()
+    omitted: Count = 0
+
+
+@record(kw_only=True)
 class ItemHead:
     """The metadata that every item has, regardless of its kind.
 
@@ -587,6 +619,8 @@ class ItemHead:
         is_interim: Whether its author is still working on the request that it replies to.
         is_unconfined: Whether its author is an agent that ran without a sandbox when it wrote it.
         is_exported: Whether an agent wrote it for linked clusters too, as its owner had allowed.
+        actions: The changing calls that an agent's host reports with a direct message. They are
+            not in the body, so that whoever writes that cannot write them.
     """
 
     author: AddressText
@@ -609,6 +643,7 @@ class ItemHead:
     is_interim: bool | None = None
     is_unconfined: bool | None = None
     is_exported: bool | None = None
+    actions: ActionList | None = None
 
     @property
     def is_progress(self) -> bool:

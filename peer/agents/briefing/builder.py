@@ -290,15 +290,28 @@ def list_journal(
 
 
 def _fit_actions(actions: Sequence[JournalAction]) -> list[JournalAction]:
-    """Return the actions that fit. The oldest calls of an engine's tools are the first to go."""
-    sizes = [len(row.text) + len(row.result or "") + _LINE_CHARS for row in actions]
-    excess_chars = sum(sizes) - MAX_JOURNAL_CHARS
-    dropped = set()
-    for index in sorted(range(len(actions)), key=lambda at: actions[at]["kind"] != "tool_call"):
-        if excess_chars > 0 and not actions[index].replies:
-            excess_chars -= sizes[index]
-            dropped.add(index)
-    return [row for index, row in enumerate(actions) if index not in dropped]
+    """Return the actions that fit, and every changing call with its outcome (CALL-20).
+
+    The oldest calls of an engine's tools go first, then the replies to changing calls and the ends
+    of their texts, and then the other actions.
+    """
+
+    def measure(row: JournalAction) -> int:
+        return len(row.text) + len(row.result or "") + _LINE_CHARS
+
+    kept = dict(enumerate(actions))
+    excess_chars = sum(map(measure, actions)) - MAX_JOURNAL_CHARS
+    ranks = {"tool_call": 0, CALL: 1}
+    for index in sorted(kept, key=lambda at: ranks.get(actions[at].kind, 2)):
+        row = actions[index]
+        if excess_chars <= 0 or row.replies:
+            continue
+        excess_chars -= measure(kept.pop(index))
+        if row.kind == CALL:
+            cut = {"text": one_line(row.text, 2 * _LINE_CHARS), "result": row.result and ""}
+            kept[index] = JournalAction.from_row(row | cut)
+            excess_chars += measure(kept[index])
+    return [kept[index] for index in sorted(kept)]
 
 
 def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple[TurnMessage, ...]:

@@ -6,6 +6,7 @@ from typing import Literal
 
 from peer.agents.connections.transport import Call
 from peer.home.storage.database import Store, make_placeholders
+from soma_protocol.messages import CallOutcome
 from soma_protocol.records import NamedTuple
 
 CALL = "call"  # The kind of a call's journal entry, of its cause and of its approval.
@@ -78,6 +79,17 @@ class StoredCall(NamedTuple):
         """Whether it may have taken effect, although it has no reply."""
         return self.send_count > 0 and self.state != "done"
 
+    @property
+    def outcome(self) -> CallOutcome:
+        """Its state as people are told it. `refused` includes a call that could not be sent."""
+        if self.state == "done":
+            return "refused" if self.is_error else "done"
+        if self.is_in_doubt:
+            return "unknown"
+        if self.state in OPEN_STATES:
+            return "held"
+        return "refused" if self.state == "failed" else "denied"
+
 
 _FIELDS = ", ".join(StoredCall._fields)
 _PLACEHOLDERS = make_placeholders(StoredCall._fields)
@@ -94,6 +106,12 @@ class CallStore(Store):
     def find(self, call_id: str) -> StoredCall | None:
         """Return the call with an id, or with the subject of one of its causes, or None."""
         return next(iter(self._select("id = ?", call_id.partition("/")[0])), None)
+
+    def find_by_entry(self, journal_id: int, entry_id: int) -> StoredCall | None:
+        """Return the call that a journal's entry describes, or None."""
+        return next(
+            iter(self._select("journal_id = ? AND entry_id = ?", journal_id, entry_id)), None
+        )
 
     def list_open(self) -> list[StoredCall]:
         """Return the calls that are in one of `OPEN_STATES`."""

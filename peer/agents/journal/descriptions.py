@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
+from peer.agents.connections.store import CALL, CallStore
 from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry
 from peer.agents.turns import causes
 from peer.bus.mail.sender import find_message
@@ -41,6 +42,7 @@ class JournalAction(TypedRow):
         id: Only for an item: its id.
         to: Only for an item: its recipient's name, `all`, or "" if it is erased.
         replies: Only for a question in a briefing: the replies that have been read.
+        outcome: Only for a changing call: `done`, `refused`, `unknown`, `held` or `denied`.
     """
 
     turn: int
@@ -51,6 +53,7 @@ class JournalAction(TypedRow):
     id: str | None = None
     to: str | None = None
     replies: Sequence[QuotedMessage] = ()
+    outcome: str | None = None
 
 
 def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterator[JournalAction]:
@@ -65,7 +68,9 @@ def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterat
             replayed_in=None if entry.last_turn_id == entry.turn_id else entry.last_turn_id,
         )
         if entry.kind not in (ITEM, NOTICE):
-            yield describe()
+            calls = peer.home[CallStore]
+            call = calls.find_by_entry(entry.journal_id, entry.id) if entry.kind == CALL else None
+            yield describe(outcome=call.outcome if call else None)
             continue
         for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)
@@ -85,8 +90,11 @@ def format_action(row: JournalAction) -> str:
     """Return the heading of an action, which quotes no text."""
     if row.kind == CANCELLATION:
         return "cancelled by the owner"
+    if row.outcome not in (None, "unknown"):
+        return f"{row.kind}, {row.outcome}"
     if row.id is None:
-        suffix = ", which started and whose outcome is unknown" if row.result is None else ""
+        is_unknown = row.result is None or row.outcome == "unknown"
+        suffix = ", which started and whose outcome is unknown" if is_unknown else ""
         return f"{row.kind.replace('_', ' ')}{suffix}"
     recipient = f" to {row.to}" if row.to else ""
     states = {"held": ", held for approval", "dropped": ", refused", "erased": ", erased"}

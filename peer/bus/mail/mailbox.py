@@ -11,7 +11,7 @@ import os
 from typing import TYPE_CHECKING
 
 from peer.bus.mail.hooks import get_routing
-from peer.bus.mail.message import Message
+from peer.bus.mail.message import Message, MessageAction
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.paths import get_home_root, is_git_url
@@ -33,6 +33,7 @@ _STEWARD = "steward"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth", "is_interim")
+_ACTION_FIELDS = tuple(MessageAction.__annotations__)
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
     "note": ("text", "routine", "is_cancellation"),
@@ -266,6 +267,7 @@ class Mailbox:
         key_trust = self.get_key_trust(stored.author, stored.key)
         trust = "own" if stored.is_local or stored.is_internal else key_trust
         is_by_user = not (stored.auto or value.get("agent") or value.get("from_session"))
+        actions, omitted_actions = self._read_actions(stored, value.get("actions"), trust)
         return Message(
             id=stored.id,
             sender=self._shorten(stored.author),
@@ -287,7 +289,31 @@ class Mailbox:
             details=self._build_extra_fields(stored, body) | self._describe_sessions(stored, value)
             if understood
             else {"body": value.get("body")},
+            actions=actions,
+            omitted_actions=omitted_actions,
         )
+
+    def _read_actions(
+        self, stored: StoredMessage, listing: Row | None, trust: str
+    ) -> tuple[tuple[MessageAction, ...], int]:
+        """Return the calls that a message reports, and the number left out (CALL-23).
+
+        Only an agent of this cluster can report any, and those of another user's agent are claims.
+        """
+        if not listing or stored.audience == ALL or trust not in _TRUSTED_KEY_STATES:
+            return (), 0
+        # The roles are read as text, because importing the roster's types would slow `peer inbox`.
+        roles = {member["name"]: member.get("roles", ()) for member in self.list_members()}
+        sender = self._shorten(stored.author)
+        if not stored.is_local and _find_host(roles, sender) == sender:
+            return (), 0
+        is_own = not _list_users(roles, sender).isdisjoint(_list_users(roles, self.identity.name))
+        claim = {} if is_own else {"claimed_by": sender}
+        actions = tuple(
+            MessageAction(**({name: call.get(name) for name in _ACTION_FIELDS} | claim))
+            for call in listing.get("calls", ())
+        )
+        return actions, listing.get("omitted", 0)
 
     def _is_encrypted(self, stored: StoredMessage) -> bool:
         """Return whether a message is encrypted in the shared folder."""
@@ -367,6 +393,19 @@ class Mailbox:
                     self._key_states[address, entry["key"]] = entry.get("state", "active")
         state = self._key_states.get((author, key or ""), "unknown")
         return "admitted" if state == "active" else state
+
+
+def _find_host(roles: Row, name: str) -> str:
+    """Return the machine of an agent, or else the name itself, given each member's roles."""
+    hosts = (role[len("agent/") :] for role in roles.get(name, ()) if role.startswith("agent/"))
+    return next(hosts, name)
+
+
+def _list_users(roles: Row, name: str) -> set[str]:
+    """Return the machine of a member, and the first machine of each user to whom that belongs."""
+    host = _find_host(roles, name)
+    squads = (role[len("squad/") :] for role in roles.get(host, ()) if role.startswith("squad/"))
+    return {host, *(squad for squad in squads if "owner" in roles.get(squad, ()))}
 
 
 def _select_known_fields(kind: str, body: object) -> Row:

@@ -6,13 +6,58 @@ from typing import TYPE_CHECKING, Any
 
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import format_author
-from peer.home.text import JsonModel, Row
+from peer.home.text import JsonModel, Row, TypedRow, format_count, one_line
 from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from datetime import datetime
 
 FYI_PRIORITY = 4  # A reply with this priority needs no answer, and so starts no turn.
+_MAX_NAME_CHARS = 40
+_MAX_ACTION_CHARS = 600
+
+
+class MessageAction(TypedRow):
+    """A changing call that an agent's host has reported with a message. No model can write it.
+
+    Attributes:
+        id: The call's id. It is listed again if its outcome changes.
+        connection: The connection's name.
+        call: The HTTP method or the MCP tool. The owner also sees the path and the query.
+        outcome: `done`, `refused` (by the service, or it could not be sent), `unknown`, `held`
+            (for approval) or `denied` (by the owner, or it was withdrawn).
+        remark: A detail of the outcome, such as `HTTP 422` or `withdrawn`.
+        arguments: The start of the body. Only the owner gets it.
+        agent: The agent that made the call, if that is not the sender.
+        claimed_by: Another user's agent, if only the word of its machine supports the report.
+    """
+
+    id: str
+    connection: str
+    call: str
+    outcome: str
+    remark: str | None = None
+    arguments: str | None = None
+    agent: str | None = None
+    claimed_by: str | None = None
+
+    def describe(self) -> str:
+        """Return one printable line, which has all that matters before any text of a model."""
+        status = self.outcome
+        status += (
+            f" according to {one_line(self.claimed_by, _MAX_NAME_CHARS)}" if self.claimed_by else ""
+        )
+        details = [self.remark, self.agent != self.claimed_by and self.agent and f"by {self.agent}"]
+        status += f" ({', '.join(filter(None, details))})" if any(details) else ""
+        line = f"{status}: {self.connection} {self.call} {self.arguments or ''}"
+        return one_line(line, _MAX_ACTION_CHARS)
+
+
+def describe_actions(actions: Sequence[MessageAction], omitted_count: int) -> list[str]:
+    """Return one line for each action of a message, and one for those that were left out."""
+    rest = [f"{format_count(omitted_count, 'more call')}, not listed"] if omitted_count else []
+    return [*(action.describe() for action in actions), *rest]
 
 
 @record
@@ -33,6 +78,8 @@ class Message(JsonModel):
         details: Optional fields such as `topics` or `severity`. JSON output merges them with the
             rest. `agent`, `to_session`, `from_session` and `repository` are the sender's claims,
             and `session` is the local session that the message is assigned to.
+        actions: The changing calls that the sending agent's host reports, oldest first.
+        omitted_actions: The number of further ones that did not fit into the message.
     """
 
     id: str
@@ -53,6 +100,8 @@ class Message(JsonModel):
     erased: bool
     attachments: tuple[Row, ...]
     details: Row
+    actions: tuple[MessageAction, ...] = ()
+    omitted_actions: int = 0
 
     def to_json(self) -> Row:
         """Return the object that `--json` prints, with the optional fields merged in."""
@@ -63,6 +112,11 @@ class Message(JsonModel):
     def with_fields(self, **fields: Any) -> Message:
         """Return a copy of the message with additional optional fields."""
         return replace(self, details=self.details | fields)
+
+    @property
+    def action_lines(self) -> list[str]:
+        """One line for each action, and one for those that were left out."""
+        return describe_actions(self.actions, self.omitted_actions)
 
     @property
     def sender_address(self) -> str:

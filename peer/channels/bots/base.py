@@ -80,6 +80,7 @@ class OutgoingMessage(NamedTuple):
         header: A literal line of at most `MAX_HEADER_CHARS` that starts every part, so that
             `Event.replied_text` starts with it whichever part the user replies to.
         is_markdown: Whether to render the text. A link still shows its address.
+        footer: Literal lines below the text.
     """
 
     text: str
@@ -87,6 +88,7 @@ class OutgoingMessage(NamedTuple):
     buttons: Sequence[Button] = ()
     header: str = ""
     is_markdown: bool = False
+    footer: str = ""
 
 
 class MessagePart(NamedTuple):
@@ -198,6 +200,8 @@ class Bot(ABC):
             raise ValueError("the header or the buttons of a message exceed their limits")
         header = StyledText(message.header)
         body = parse_markdown(message.text) if message.is_markdown else StyledText(message.text)
+        if message.footer:
+            body = body.add_line(StyledText(message.footer))
         # An override of the direction would show an address or an amount backwards.
         body = body._replace(text=re.sub("[\u202d\u202e]", "\ufffd", body.text))
         files = []

@@ -70,7 +70,7 @@ class Reporter:
         """Report the chunks so far as one message."""
         if text := self._message.strip():
             self.answer = text
-            print_event(EngineEvent(text=text))
+            print_event(EngineEvent(text=text, transcript=(TranscriptEntry("message", text),)))
         self._message = ""
 
     def track_call(self, update: Json) -> ToolCall:

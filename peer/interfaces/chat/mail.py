@@ -16,6 +16,7 @@ from peer.channels.notification import Notification, NotificationFile, quote_tex
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.text import format_count
 from peer.interfaces.conversation import is_cancellation_notice
 from peer.interfaces.views.questions import is_for_user
 from peer.trust.governance.authorization import get_authorization
@@ -125,10 +126,12 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
     routine = str(message.details.get("routine", ""))
     if agent and routine.replace("-", "").isalnum():  # The heading is not quoted.
         heading += f" ({routine})"
+    if action_count := len(message.actions) + message.omitted_actions:
+        heading += f", with {format_count(action_count, 'action')}"
     request = _find_request(holder, stored) if agent else None
     is_awaited = request is not None and stored.stored_at - request.stored_at < _AWAITED_REPLY_MS
     received = find_message(peer, stored.id)
-    is_own_doing = bool(agent) and is_cancellation_notice(message)
+    is_own_doing = bool(agent) and is_cancellation_notice(message) and not action_count
     return Notification(
         stored.id,
         heading + quote_text(message.text, max_chars=None),
@@ -144,4 +147,5 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
         at_ms=stored.stored_at,
         is_urgent=is_critical or is_awaited,
         is_seen=is_own_doing or (received is not None and received.read_at is not None),
+        actions=tuple(message.action_lines),
     )

@@ -52,10 +52,12 @@ HIDDEN_LABELS = {
 }
 PREVIEW_LINES = 6
 _DEFAULT_PRIORITY = 2
+_ACTION_MARK = "  * "
+_PREVIEW_COLUMNS = 80
 
 
 def format_message(message: Message, max_lines: int | None = None, indent: str = "") -> list[str]:
-    """Format a message as a header line, its quoted text and its attachments.
+    """Format a message as a header line, its quoted text, its actions and its attachments.
 
     Args:
         message: The message.
@@ -84,6 +86,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
         header,
         *format_quoted_text(text, max_lines, f"peer message show {short_id}", len(indent)),
     ]
+    lines += format_actions(message.action_lines, len(indent), is_preview=max_lines is not None)
     if "remedy" in message.details:
         lines.append(
             dim(
@@ -98,6 +101,24 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     if message.attachments:
         lines.append(dim(f"    peer message show {short_id} --save ."))
     return [indent + line for line in lines]
+
+
+def format_actions(actions: Sequence[str], indent: int = 0, *, is_preview: bool) -> list[str]:
+    """Format `Message.action_lines` outside the margin, where no quoted text can be.
+
+    Args:
+        actions: The lines.
+        indent: The number of columns by which the caller indents the result.
+        is_preview: Whether to cut a long line. Otherwise its rest is quoted below it.
+    """
+    columns = get_terminal_width() or (_PREVIEW_COLUMNS if is_preview else None)
+    width = columns and columns - len(_ACTION_MARK) - len(MARGIN) - indent
+    lines = []
+    for action in actions:
+        first, *rest = wrap_line(sanitize_line(action), width)
+        lines.append(_ACTION_MARK + first + ("…" if rest and is_preview else ""))
+        lines += [] if is_preview else [" " * len(_ACTION_MARK) + MARGIN + row for row in rest]
+    return lines
 
 
 def _format_sender(author: str, via: Sequence[str]) -> str:

@@ -192,7 +192,13 @@ class AgentConversation(Conversation):
     def _to_entry(self, message: Message) -> Entry:
         text = "(erased by its author)" if message.erased else message.text
         text = text if message.understood or message.erased else "(needs a newer version)"
-        fields = (message.id, message.at, message.attachments)
+        fields = (
+            message.id,
+            message.at,
+            message.attachments,
+            message.actions,
+            message.omitted_actions,
+        )
         if message.sender != self._name:
             sender = "you" if message.sender == self.host.name else f"you, via {message.sender}"
             return Entry("sent", text, sender, *fields)

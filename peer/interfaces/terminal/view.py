@@ -22,6 +22,7 @@ from typing import Literal, NamedTuple
 
 import click
 
+from peer.bus.mail.message import MessageAction, describe_actions
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare
@@ -29,6 +30,7 @@ from peer.home.storage.paths import expand_user_path
 from peer.home.text import JsonModel, Row, format_count
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
+from peer.interfaces.formatting.messages import format_actions
 from peer.interfaces.terminal import rendering
 from peer.interfaces.terminal.editor import Editor, Status, UserInput
 from peer.platform.terminal import is_terminal
@@ -77,6 +79,8 @@ class Entry(JsonModel):
         id: The ID of a message, or "".
         at: Its time in ISO 8601, or "".
         attachments: Its files, each with `name` and `size` in bytes.
+        actions: The changing calls that an agent's host reports with it.
+        omitted_actions: The number of further ones.
     """
 
     kind: Literal["sent", "received", "question", "step", "notice"]
@@ -85,6 +89,8 @@ class Entry(JsonModel):
     id: str = ""
     at: str = ""
     attachments: Sequence[Row] = ()
+    actions: Sequence[MessageAction] = ()
+    omitted_actions: int = 0
 
 
 class Update(NamedTuple):
@@ -172,6 +178,9 @@ def _render_entry(entry: Entry, save_hint: str, columns: int | None) -> Iterator
         yield from rendering.render_text(entry.text, columns, output.dim("  > "))
     else:
         yield from rendering.render_markdown(entry.text, columns)
+    yield from format_actions(
+        describe_actions(entry.actions, entry.omitted_actions), is_preview=False
+    )
     for file in entry.attachments:
         label = f"{output.sanitize_line(file['name'])}  {output.format_size(file['size'])}"
         yield from rendering.render_text(label, columns, "  + ")

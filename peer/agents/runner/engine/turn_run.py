@@ -120,6 +120,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._is_free = self._has_acted = False
         self._steps = EngineSteps(turn, self.engine)
         self._answers: list[str] = []
+        self._last_message = ""
         self._is_steered = self._owes_answer = False
 
     def run(self) -> EngineEvent | TurnResult:
@@ -285,7 +286,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             return replace(event, error="it ended without answering its owner's latest message")
         if self._is_steered:
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
-        return replace(event, answer=event.question or event.answer)
+        # A model may take the text beside its last call for its answer, and then say nothing.
+        return replace(event, answer=event.question or event.answer or self._last_message)
 
     def handle_event(self, event: EngineEvent) -> None:
         """Record an event in the journal, the log, the steps and the turn's usage."""
@@ -295,6 +297,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             # A program reports a call that it has aborted as failed, whatever effect it has had.
             if not (self._interruption and entry.kind == "error"):
                 self._journal.add_step(entry, self.session.id)
+            if entry.kind == "message" and entry.text.strip():
+                self._last_message = entry.text
         if event.text:
             self._write_log(event.text)
         for entry in event.transcript:
