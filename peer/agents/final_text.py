@@ -1,7 +1,9 @@
 """Send a turn's final text, or a notice, to its reader (CAUSE-8).
 
 The *reader* is the asker of the turn's question, or the owner after the owner's note, a routine or
-a reminder. The text of any other turn is only logged.
+a reminder. The text of any other turn is only logged. Each message lists the request's calls that
+its reader has not been told (CALL-21). The owner gets a message of their own about those that must
+not go unmentioned (CALL-22).
 """
 
 from __future__ import annotations
@@ -9,13 +11,17 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
+from peer.agents.connections.actions import Report, prepare_report
+from peer.agents.connections.store import CALL
 from peer.agents.journal.mail import attach_journal
 from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.turns import causes
-from peer.agents.turns.store import Cause, TurnRecord
+from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.agents.workspace.store import PROPOSAL
 from peer.bus.mail.message import FYI_PRIORITY
@@ -24,10 +30,13 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.charter_rules import evaluate_policy
+from peer.trust.governance.escalations import compose_automatic
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, SomaError
-from soma_protocol.messages import Answer, Body, Completion, Note
+from soma_protocol.messages import Answer, Body, Completion, Note, build_item
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 
 NO_REPLY = "NO_REPLY"
 HEARTBEAT_OK = "HEARTBEAT_OK"  # OpenClaw's checklists ask for this instead.
@@ -111,19 +120,56 @@ def send_final_text(
     Raises:
         SomaError: The message cannot be sent. `commit` has then had no effect.
     """
-    body, is_automatic = None, False
-    if reader is not None:
-        body, is_automatic = _choose_body(peer, turn, reader, text, is_waiting=is_waiting)
-    if reader is None or body is None:
-        with peer.home.transaction():
-            commit()
-        return
 
     def record_and_commit(ids: Sequence[str]) -> None:
         record_action(peer, turn, ITEM, None, result=" ".join(ids))
         commit()
 
-    _send(peer, reader, body, record_and_commit, is_automatic=is_automatic, is_progress=is_waiting)
+    if reader is not None:
+        report = prepare_report(peer, turn.request_id, reader.address)
+        body, is_automatic = _choose_body(peer, turn, reader, text, report, is_waiting=is_waiting)
+        if body is not None:
+            send = partial(_send, is_automatic=is_automatic, is_progress=is_waiting)
+            send(peer, reader, body, report, record_and_commit)
+            return
+    with peer.home.transaction():
+        commit()
+
+
+def report_refusals(peer: LocalPeer, request_id: str) -> None:
+    """Tell the owner if an approved call of a request has failed, unless they know (CALL-22).
+
+    It requires a transaction. `announce_calls` reports a call whose outcome is unknown.
+    """
+    report = prepare_report(peer, request_id, find_owner(peer))
+    if any(each.is_approved and each.outcome in ("refused", "denied") for each in report.entries):
+        text = f"A call that you approved for {peer.name} has not succeeded."
+        queue_report(peer, request_id, report, text)
+
+
+def report_delayed_refusals(peer: LocalPeer) -> None:
+    """Apply `report_refusals` to the results of calls that no turn is about to read."""
+    store = peer.home[TurnStore]
+    pending_ids = {cause.journal_id for cause in store.list_causes("pending")}
+    is_stalled = bool(find_obstacle(peer)) and store.get_running_turn() is None
+    for request_id in {
+        cause.request_id
+        for cause in store.list_causes("arrived")
+        if cause.kind == CALL and (is_stalled or cause.journal_id not in pending_ids)
+    }:
+        with peer.home.transaction(durable=False):
+            report_refusals(peer, request_id)
+
+
+def queue_report(peer: LocalPeer, request_id: str, report: Report, text: str) -> None:
+    """Store a note with a request's calls for the owner. Requires a transaction."""
+    owner = find_owner(peer)
+    if evaluate_policy(peer, Note.kind, owner).verdict in ("approve", "forbidden"):
+        return
+    note = compose_automatic(peer, Note(text=f"{text} See `peer request show {request_id[:8]}`."))
+    item = build_item(replace(note.head, actions=report.build_list()), note.body)
+    peer.home.sent.add([item], owner, peer.clock.wall_ms())
+    report.record(peer)
 
 
 def settle_other_questions(peer: LocalPeer, reader: Reader, requests: Sequence[Cause]) -> None:
@@ -155,7 +201,13 @@ def extract_linked_answer(text: str) -> str:
 
 
 def _choose_body(
-    peer: LocalPeer, turn: TurnRecord, reader: Reader, text: str, *, is_waiting: bool
+    peer: LocalPeer,
+    turn: TurnRecord,
+    reader: Reader,
+    text: str,
+    report: Report,
+    *,
+    is_waiting: bool,
 ) -> tuple[Body | None, bool]:
     """Return the body to send, or None, and whether it is automatic."""
     question = reader.question
@@ -163,7 +215,8 @@ def _choose_body(
     word = text.strip(_MARKUP)
     text = _fit_text(text.strip())
     is_dropped = is_silent(text) or (is_to_team and word == UNKNOWN)
-    is_dropped = is_dropped or _was_sent(peer, turn, reader, text, is_progress=is_waiting)
+    if not (is_dropped or report.entries):
+        is_dropped = _was_sent(peer, turn, reader, text, is_progress=is_waiting)
     if is_waiting:
         return None if is_dropped or not reader.is_person else Note(text=text), False
     if not is_dropped:
@@ -171,6 +224,8 @@ def _choose_body(
     if question is None:
         return None, False
     replies = [reply for reply in causes.list_own_replies(peer, question) if not reply.is_progress]
+    if replies and report.entries:  # A completion is shown nowhere.
+        return Note(text=f"[{peer.name} has added nothing to its reply.]"), False
     if replies:
         return Completion() if replies[-1].is_interim else None, True
     notice = Note(text=f"{peer.name} ended its turn without an answer to this question.")
@@ -261,7 +316,8 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         journal.add_entry(turn.id, NOTICE, digest=digest, result=" ".join(ids))
 
     try:
-        _send(peer, reader, notice, record_notice, is_automatic=True)
+        report = prepare_report(peer, request.request_id, reader.address)
+        _send(peer, reader, notice, report, record_notice, is_automatic=True)
     except HomeError:
         raise
     except SomaError:
@@ -273,6 +329,7 @@ def _send(
     peer: LocalPeer,
     reader: Reader,
     body: Body,
+    report: Report,
     record_ids: Callable[[Sequence[str]], None],
     *,
     is_automatic: bool,
@@ -291,5 +348,7 @@ def _send(
         priority=FYI_PRIORITY if is_progress else 2,
         depth=(request.depth if request else 0) + 1 if is_automatic else 0,
         is_interim=is_progress,
+        actions=report.build_list(),
+        in_transaction=partial(report.record, peer),
         record_ids=record_ids,
     )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from peer.home.storage.mail.messages import StoredMessage
-    from soma_protocol.messages import Attachment, Body
+    from soma_protocol.messages import ActionList, Attachment, Body
 
 
 class SendAction(NamedTuple):
@@ -23,6 +23,7 @@ class SendAction(NamedTuple):
             its first argument. It requires their transaction.
         bodies: Their bodies, in which each question names the turn's request and its goal.
         priority: The priority of that request if they are questions, or else None.
+        actions: The calls that they report, if they are for the requester or the owner.
     """
 
     question: StoredMessage | None
@@ -30,6 +31,7 @@ class SendAction(NamedTuple):
     record: Callable[[Callable[[Sequence[str]], None] | None, Sequence[str]], None]
     bodies: Sequence[Body]
     priority: int | None
+    actions: ActionList | None
 
 
 PeerT_contra = TypeVar(

@@ -571,7 +571,7 @@ class ReportedCall:
 
     Attributes:
         id: Its id, which is the same when it is reported again with another outcome.
-        call: The HTTP method or the MCP tool, followed by as much of the path as the reader may see.
+        call: The MCP tool, or the HTTP method and as much of the path as the reader may see.
         remark: A detail of the outcome, such as `HTTP 422` or `withdrawn`.
         arguments: The start of its body, only for the agent's owner.
         agent: The name of the agent that made it, if that is not the item's author.

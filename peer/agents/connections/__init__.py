@@ -10,6 +10,7 @@ results      The result of a call, and its errors.
 permissions  The patterns of `allow`, and the approvals for good.
 states       A call's state, with its journal entry and the cause that awaits it.
 approvals    The owner's decisions, and the notices about unknown calls and broken connections.
+actions      The calls that a message reports to its reader.
 calls        The rules by which a call is made, replayed or held.
 gateway      Those rules, served by a turn's process to its command, function or engine.
 """

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
+from peer.agents.connections.actions import describe_call
 from peer.agents.connections.paths import list_repeated_fields
 from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.connections.states import (
@@ -32,7 +33,7 @@ from peer.home.text import one_line, truncate
 from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.messages import Note
+from soma_protocol.messages import ActionList, Note
 from soma_protocol.records import replace
 
 _MAX_NOTICE_CHARS = 500
@@ -47,7 +48,7 @@ def announce_calls(agent: LocalPeer) -> None:
                     require_approval(host, _build_approval(host, agent, call))
             mark = partial(_mark_announced, agent, call)
             if call.state == "unknown":
-                _notify_owner(agent, _format_doubt(agent, call), mark)
+                _notify_owner(agent, _format_doubt(agent, call), mark, call)
             else:
                 with agent.home.transaction():
                     mark()
@@ -72,11 +73,14 @@ def _format_doubt(agent: LocalPeer, call: StoredCall) -> str:
     )
 
 
-def _notify_owner(agent: LocalPeer, text: str, commit: partial[None]) -> None:
+def _notify_owner(
+    agent: LocalPeer, text: str, commit: partial[None], call: StoredCall | None = None
+) -> None:
     attach_journal(agent)
+    actions = ActionList(calls=(describe_call(agent, call),)) if call else None
     # `is_interim` keeps the notice out of the journal of a turn that is running.
-    note = Note(text=text)
-    send_items(agent, [find_owner(agent)], [note], depth=1, is_interim=False, in_transaction=commit)
+    send = partial(send_items, depth=1, is_interim=False, actions=actions, in_transaction=commit)
+    send(agent, [find_owner(agent)], [Note(text=text)])
 
 
 def report_problem(agent: LocalPeer, connection: str, error: SomaError) -> bool:

@@ -72,6 +72,7 @@ def describe_outcome(call: StoredCall) -> str:
 def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
     """Store a call in its new state, let its turn wait for it or continue, and return it."""
     home = agent.home
+    call = call._replace(changed_at=agent.clock.wall_ms())
     home[CallStore].save(call)
     if call.state != "sending":  # Without a result, the entry reads as unknown.
         result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)

@@ -42,6 +42,7 @@ class StoredCall(NamedTuple):
         is_lasting: Whether that approval covers later calls with this method and path.
         is_announced: Whether the owner has been asked about its present state.
         session: The engine's conversation that contains its result, or "".
+        changed_at: The wall-clock time at which it got its state.
     """
 
     id: str
@@ -64,6 +65,7 @@ class StoredCall(NamedTuple):
     is_lasting: bool = False
     is_announced: bool = False
     session: str = ""
+    changed_at: int = 0
 
     @property
     def call(self) -> Call:
@@ -125,6 +127,12 @@ class CallStore(Store):
             f" WHERE journal_id = ?1 AND kind = '{CALL}'"
         )
         return self._select(f"journal_id = ?1 OR id IN ({awaited})", journal_id)
+
+    def list_changed_since(self, since_ms: int) -> list[StoredCall]:
+        """Return the calls that have got their state since a wall-clock time, newest first."""
+        sql = f"SELECT {_FIELDS} FROM call WHERE changed_at >= ?"
+        rows = self._db.read(f"{sql} ORDER BY changed_at DESC, entry_id DESC", since_ms)
+        return [StoredCall(*row) for row in rows]
 
     def list_lasting(self) -> list[StoredCall]:
         """Return the calls that the owner has approved for good."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from peer.agents.connections.actions import MAX_LIST_BYTES, OWNER, Report, prepare_report
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
@@ -19,13 +20,14 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.turn_journal import SendAction, TurnJournal
-from soma_protocol import wire
+from soma_protocol import canonical, limits, wire
 from soma_protocol.messages import Answer, Attachment, Body, Note, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 # The routing of a question fills these in, and may decide differently in a repeated turn.
 _DERIVED_FIELDS = ("preferred_peers", "known_answer")
+_MAX_HEAD_BYTES = 5_000
 
 
 def attach_journal(agent: LocalPeer) -> None:
@@ -56,9 +58,11 @@ class _Journal(TurnJournal[LocalPeer]):
             and all(isinstance(body, Note | Answer) for body in bodies)
         )
         arguments = describe_send([label for _, label in recipients], bodies, re, files)
+        report = _prepare_report(peer, turn, addresses, bodies, is_reply=is_reply)
 
         def record(then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
             record_action(peer, turn, ITEM, arguments, result=" ".join(ids))
+            report.record(peer)
             if then is not None:
                 then(ids)
 
@@ -70,7 +74,8 @@ class _Journal(TurnJournal[LocalPeer]):
             is_public = ALL in addresses or any("@" in peer.short_name(to) for to in addresses)
             bodies = bodies if is_public else [_name_parent(body, request) for body in bodies]
             priority = request.priority
-        return SendAction(question if is_reply else None, earlier_ids, record, bodies, priority)
+        replied = question if is_reply else None
+        return SendAction(replied, earlier_ids, record, bodies, priority, report.build_list())
 
     def was_sent_by_earlier_turn(self, peer: LocalPeer, item_id: str) -> bool:
         turn = find_calling_turn(peer)
@@ -78,6 +83,25 @@ class _Journal(TurnJournal[LocalPeer]):
             entry.turn_id != turn.id and item_id in (entry.result or "").split()
             for entry in peer.home[JournalStore].list_entries(turn.journal_id)
         )
+
+
+def _prepare_report(
+    peer: LocalPeer,
+    turn: TurnRecord,
+    addresses: Sequence[str],
+    bodies: Sequence[Body],
+    *,
+    is_reply: bool,
+) -> Report:
+    """Return the calls that a turn's message lists: none, unless it is for its asker or owner."""
+    nothing = Report(OWNER)
+    if len(addresses) != 1 or len(bodies) != 1 or addresses[0] == ALL:
+        return nothing
+    size = len(canonical.encode(wire.dump(bodies[0]))) + MAX_LIST_BYTES + _MAX_HEAD_BYTES
+    if not isinstance(bodies[0], Note | Answer | Question) or size > limits.item_bytes_max:
+        return nothing  # A later message lists them.
+    report = prepare_report(peer, turn.request_id, addresses[0])
+    return report if is_reply or report.reader == OWNER else nothing
 
 
 def _name_parent(body: Body, request: Request) -> Body:

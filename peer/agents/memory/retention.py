@@ -6,6 +6,7 @@ Attachments last no longer than that year, because they share a quota with those
 
 from __future__ import annotations
 
+from peer.agents.connections.actions import ReportStore
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.journal.store import JournalStore
@@ -53,6 +54,7 @@ def prune_history(agent: LocalPeer, usual: AgeCutoff) -> int:
         home[TurnStore].prune(agent.clock.wall_ms() - keep_days * DAY_MS, last_row_id)
         home[JournalStore].prune()
         home[CallStore].prune()
+        home[ReportStore].prune()
         home.state.put(state_keys.PURGE_PENDING, 1)
     home.db.write(
         "DELETE FROM attachment WHERE upload_state = 0 AND EXISTS (SELECT 1 FROM item"

@@ -51,6 +51,7 @@ TABLES = {
     "turn_cause": Table("row_id"),
     "journal_entry": Table("id"),
     "call": Table("id", has_row_id=True),
+    "reported_call": Table("journal_id"),
     "routine": Table("name", has_row_id=True),
     "routine_run": Table("subject", has_row_id=True),
     "watched_file": Table("rowid", has_row_id=True),

@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.agents.connections.actions import count_changes, prepare_report
+from peer.agents.connections.states import update_calls
 from peer.agents.connections.store import CallStore
+from peer.agents.final_text import find_owner, queue_report
 from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.turns.cancellation import cancel_request
 from peer.agents.turns.causes import collect_causes, find_cause_message, get_text
@@ -29,10 +32,10 @@ from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import format_count, one_line
 from peer.trust.governance.charter_rules import evaluate_policy
-from peer.trust.policy import Action, find_allowed_ids, is_from_owner
+from peer.trust.policy import Action, Party, build_classifier, find_allowed_ids, is_from_owner
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import Control, ControlAction, ControlResult, Item, Note
+from soma_protocol.messages import Control, ControlAction, ControlResult, Item, Note, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
@@ -88,11 +91,13 @@ def control_request(
         return ControlResult(is_applied=False, text=f"{name} is done, so it cannot be cancelled")
     if not request.cancelled_at:
         _cancel_request(agent, request)
-    return _confirm(request.id)
+    return _confirm(agent, request.id)
 
 
-def _confirm(request_id: str) -> ControlResult:
+def _confirm(agent: LocalPeer, request_id: str) -> ControlResult:
     text = f"request {request_id[:8]} is cancelled; its actions so far stand"
+    if count := count_changes(agent, request_id):
+        text += f", with {format_count(count, 'call')} that may have changed something"
     return ControlResult(is_applied=True, text=text)
 
 
@@ -125,15 +130,18 @@ def settle_cancellations(agent: LocalPeer) -> None:
         if cause.subject == cause.request_id:
             if _has_stopped(agent, cause.request_id):
                 _notify_requester(agent, cause)
+                _report_remaining_calls(agent, cause.request_id)
                 apply_event(agent, cause, "settle")
         elif message is not None and message.kind == Control.kind:
             orders.append((cause, message))
         elif message is None or _is_confirmed(agent, message):
             apply_event(agent, cause, "settle")
+            if all(each.subject != cause.request_id for each in _list_awaited(agent)):
+                _report_remaining_calls(agent, cause.request_id)
     answerable = [cause for cause, _ in orders]
     for cause, order in orders:
         if all(other in answerable for other in _list_awaited(agent, cause.request_id)):
-            queue_reply(agent, order, _confirm(cause.request_id))
+            queue_reply(agent, order, _confirm(agent, cause.request_id))
             apply_event(agent, cause, "settle")
 
 
@@ -155,12 +163,33 @@ def _is_confirmed(agent: LocalPeer, question: StoredMessage) -> bool:
 
 def _notify_requester(agent: LocalPeer, cancellation: Cause) -> None:
     """Reply to each message that a cancelled request leaves without an answer."""
-    notice = Note(text=f"{agent.name} has cancelled this request.", is_cancellation=True)
+    update_calls(agent)  # Its held calls are reported as withdrawn.
     for message in filter(None, (find_message(agent, each) for each in cancellation.text.split())):
-        is_owed = message.audience != ALL and not (message.auto or message.is_internal)  # AUTO-2.
-        verdict = evaluate_policy(agent, Note.kind, message.author).verdict
-        if is_owed and verdict not in ("approve", "forbidden"):
-            queue_reply(agent, message, notice)
+        _send_notice(agent, cancellation.request_id, message)
+
+
+def _send_notice(agent: LocalPeer, request_id: str, message: StoredMessage) -> None:
+    is_owed = message.audience != ALL and not (message.auto or message.is_internal)  # AUTO-2.
+    verdict = evaluate_policy(agent, Note.kind, message.author).verdict
+    if is_owed and verdict not in ("approve", "forbidden"):
+        notice = Note(text=f"{agent.name} has cancelled this request.", is_cancellation=True)
+        report = prepare_report(agent, request_id, message.author)
+        queue_reply(agent, message, notice, actions=report.build_list())
+        report.record(agent)
+
+
+def _report_remaining_calls(agent: LocalPeer, request_id: str) -> None:
+    """Tell the requester and the owner of the changes that no message has listed (CALL-22)."""
+    if first := find_message(agent, request_id):
+        if prepare_report(agent, request_id, first.author).has_changes:
+            _send_notice(agent, request_id, first)
+        is_child = first.kind == Question.kind and first.audience != ALL
+        if is_child and build_classifier(agent).classify(first.author) is Party.OWN_AGENT:
+            return  # The parent hands them up.
+    report = prepare_report(agent, request_id, find_owner(agent))
+    if report.has_changes:
+        text = f"{agent.name} has cancelled a request. These calls are not undone."
+        queue_report(agent, request_id, report, text)
 
 
 @record

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from peer.agents.connections import states as call_states
-from peer.agents.connections.store import CallStore
+from peer.agents.connections.store import CALL, CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import open_hosted_agent
 from peer.agents.replication.machines import exchanges_copies
@@ -129,7 +129,7 @@ def update_agent(peer: LocalPeer) -> None:
 
 
 def _follow_requests(peer: LocalPeer) -> None:
-    """Confirm the cancellations that are complete, and report the long waits."""
+    """Confirm the cancellations that are complete, and report long waits and refused calls."""
     if any(cause.kind == CANCELLING for cause in peer.home[TurnStore].list_causes("awaited")):
         from peer.agents.runner.control import settle_cancellations
 
@@ -139,6 +139,10 @@ def _follow_requests(peer: LocalPeer) -> None:
         from peer.agents.runner.lifecycle import report_long_waits
 
         report_long_waits(peer)
+    if any(cause.kind == CALL for cause in peer.home[TurnStore].list_causes("arrived")):
+        from peer.agents.final_text import report_delayed_refusals
+
+        report_delayed_refusals(peer)
 
 
 def describe_agent(peer: LocalPeer) -> AgentStatus:

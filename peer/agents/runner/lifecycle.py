@@ -18,6 +18,7 @@ from peer.agents.final_text import (
     find_owner,
     find_reader,
     remove_own_ids,
+    report_refusals,
     send_final_text,
     send_notice,
     settle_other_questions,
@@ -269,6 +270,7 @@ def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) 
         home.messages.mark_read(row_ids, peer.clock.wall_ms())
         home.state.put(state_keys.TURN_INSIGHT_CURSOR, home.state.get(state_keys.BRIEFED_ROW_ID))
         _record_end(peer, turn, result)
+        report_refusals(peer, turn.request_id)
 
     reader = find_reader(peer, _list_inputs(peer, turn))
     send_final_text(peer, turn, reader, result.text, is_waiting=is_waiting, commit=commit)
@@ -304,6 +306,7 @@ def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> N
                 if is_isolated and position:  # This part of a batch becomes a request.
                     failed = failed._replace(request_id="")
                 apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
+        report_refusals(peer, turn.request_id)
         _record_end(peer, turn, result)
 
 

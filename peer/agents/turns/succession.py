@@ -19,7 +19,7 @@ from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.policy import is_from_owner
-from soma_protocol.messages import Body, Handled, Handover, Item, Note, build_item
+from soma_protocol.messages import ActionList, Body, Handled, Handover, Item, Note, build_item
 from soma_protocol.records import replace
 
 MAY_BE_MADE = "the agent may have made this call already on another machine"
@@ -92,10 +92,16 @@ def refuse_dropped_message(agent: LocalPeer, message: StoredMessage) -> None:
     queue_reply(agent, message, note)
 
 
-def queue_reply(agent: LocalPeer, message: StoredMessage, body: Body, priority: int = 1) -> str:
+def queue_reply(
+    agent: LocalPeer,
+    message: StoredMessage,
+    body: Body,
+    priority: int = 1,
+    actions: ActionList | None = None,
+) -> str:
     """Store an automatic reply to a message, which the next tick sends, and return its id."""
     head = compose_automatic(agent, body, priority).head
     head = replace(head, re=message.id, thread=message.thread, depth=message.depth + 1)
-    item = build_item(head, body)
+    item = build_item(replace(head, actions=actions), body)
     agent.home.sent.add([item], message.author, agent.clock.wall_ms())
     return item.id

@@ -308,7 +308,9 @@ class Mailbox:
         if not stored.is_local and _find_host(roles, sender) == sender:
             return (), 0
         is_own = not _list_users(roles, sender).isdisjoint(_list_users(roles, self.identity.name))
-        claim = {} if is_own else {"claimed_by": sender}
+        claim: Row = {} if is_own else {"claimed_by": sender}
+        if not stored.is_local and _find_host(roles, self.identity.name) != self.identity.name:
+            claim |= {"arguments": None}  # An agent only hands them on to its owner.
         actions = tuple(
             MessageAction(**({name: call.get(name) for name in _ACTION_FIELDS} | claim))
             for call in listing.get("calls", ())

@@ -24,7 +24,7 @@ class MessageAction(TypedRow):
     Attributes:
         id: The call's id. It is listed again if its outcome changes.
         connection: The connection's name.
-        call: The HTTP method or the MCP tool. The owner also sees the path and the query.
+        call: The MCP tool, or the HTTP method and the path. Only the owner sees all of that.
         outcome: `done`, `refused` (by the service, or it could not be sent), `unknown`, `held`
             (for approval) or `denied` (by the owner, or it was withdrawn).
         remark: A detail of the outcome, such as `HTTP 422` or `withdrawn`.

@@ -73,6 +73,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.messages import (
     RESTRICTED_KINDS,
+    ActionList,
     Alert,
     Answer,
     Attachment,
@@ -211,6 +212,7 @@ class ItemOptions:
         sender: The sending session, its repository and its wake depth.
         restriction: Their readers, if they are published for fewer than all members.
         is_interim: Whether their author is still working on the request that they reply to.
+        actions: The calls that an agent's host reports with them.
     """
 
     re: str | None = None
@@ -222,6 +224,7 @@ class ItemOptions:
     sender: SenderFields = SenderFields()
     restriction: Restriction | None = None
     is_interim: bool = False
+    actions: ActionList | None = None
 
 
 def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
@@ -266,6 +269,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         is_interim=options.is_interim or None,
         is_unconfined=is_unconfined_agent(peer.home) or None,
         is_exported=decide_export(peer, body, options.re) or None,
+        actions=options.actions,
     )
 
 
@@ -329,6 +333,7 @@ def send_items(
     encrypt: bool = False,
     depth: int = 0,
     is_interim: bool | None = None,
+    actions: ActionList | None = None,
     in_transaction: Callable[[], None] | None = None,
     record_ids: _RecordIds | None = None,
 ) -> Sent:
@@ -348,6 +353,7 @@ def send_items(
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         is_interim: Given only for the item that ends a turn: whether a continuation follows. Any
             other item of a turn is subject to `LocalPeer.turn_journal`.
+        actions: Given only with `is_interim`: the calls to report, which no model may choose.
         in_transaction: A callback to run in the transaction that stores the items.
         record_ids: Another such callback, which gets the ids of the items once they are stored.
 
@@ -386,6 +392,7 @@ def send_items(
                 depth=depth,
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
                 is_interim=bool(is_interim),
+                actions=actions,
             )
             if addresses == [ALL] and not (re or files) and (ids := find_open_alert(peer, bodies)):
                 return report_duplicate(peer, addresses, ids)
@@ -410,6 +417,7 @@ def send_items(
 
 def _apply_action(options: ItemOptions, action: SendAction, priority: int | None) -> ItemOptions:
     """Return the header values of a turn's items, given the priority that its caller has named."""
+    options = replace(options, actions=action.actions)
     if priority is None and action.priority is not None:
         options = replace(options, priority=action.priority)
     if question := action.question:

@@ -644,11 +644,22 @@ CREATE TABLE call (
     is_approved       INTEGER NOT NULL,
     is_lasting        INTEGER NOT NULL,
     is_announced      INTEGER NOT NULL,
-    session           TEXT NOT NULL
+    session           TEXT NOT NULL,
+    changed_at        INTEGER NOT NULL DEFAULT 0
 );
+CREATE INDEX call_changed ON call (changed_at);
 CREATE INDEX call_journal ON call (journal_id);
 CREATE INDEX call_open ON call (entry_id) WHERE state IN ('held', 'approved', 'sending', 'unknown');
 CREATE INDEX call_lasting ON call (entry_id) WHERE is_lasting;
+
+-- The outcome of each call that a reader was last told; see `peer.agents.connections.actions`.
+CREATE TABLE reported_call (
+    journal_id INTEGER NOT NULL,
+    reader     TEXT NOT NULL,
+    subject    TEXT NOT NULL,
+    outcome    TEXT NOT NULL,
+    PRIMARY KEY (journal_id, reader, subject)
+) WITHOUT ROWID;
 
 -- The rows that some copy of an agent may lack; see `peer.agents.replication.rows`.
 CREATE TABLE row_change (

@@ -131,7 +131,8 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
     request = _find_request(holder, stored) if agent else None
     is_awaited = request is not None and stored.stored_at - request.stored_at < _AWAITED_REPLY_MS
     received = find_message(peer, stored.id)
-    is_own_doing = bool(agent) and is_cancellation_notice(message) and not action_count
+    has_news = any(action.outcome != "denied" for action in message.actions)
+    is_own_doing = bool(agent) and is_cancellation_notice(message) and not has_news
     return Notification(
         stored.id,
         heading + quote_text(message.text, max_chars=None),

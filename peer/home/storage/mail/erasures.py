@@ -22,7 +22,7 @@ from soma_protocol.page import ALL, erase_items
 MAX_ERASURES_PER_AUTHOR = 20_000  # Further erasures from another peer are ignored.
 _INSERT_ERASURE = "INSERT OR IGNORE INTO erased_item VALUES (?, ?, ?)"
 _SET_FLAG = "INSERT OR REPLACE INTO key_value (name, value) VALUES (?, 1)"
-_CONTENT_FIELDS = ("attachments", "body", "salt")
+_CONTENT_FIELDS = ("actions", "attachments", "body", "salt")
 
 
 class ErasureStore(Store):
@@ -190,7 +190,7 @@ class ErasureStore(Store):
 
 
 def strip_content(data: bytes) -> bytes:
-    """Return an encoded item without its body, attachments and salt."""
+    """Return an encoded item without its body, actions, attachments and salt."""
     fields = canonical.decode(data)
     return canonical.encode(
         {name: value for name, value in fields.items() if name not in _CONTENT_FIELDS}
