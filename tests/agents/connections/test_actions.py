@@ -63,7 +63,9 @@ def cancel(office: Office, request_id: str) -> None:
 
 
 def refuse_approved_call(till: Till) -> None:
-    till.approve_held_call()
+    till.call(HELD)
+    till.office.end_turn(is_suspended=True)
+    decide_call(till.agent, homes.list_calls(till.agent, till.attempt.turn_id)[0], approve=True)
     till.outcomes.append(Reply("no", True, 422))
     send_approved_calls(till.agent, till.open)
 
