@@ -14,11 +14,11 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from peer.agents.connections.actions import Report, prepare_report
+from peer.agents.connections.actions import Report, attach_journal, prepare_report
 from peer.agents.connections.store import CALL
-from peer.agents.journal.mail import attach_journal
 from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.journal.store import ITEM, NOTICE, JournalStore
+from peer.agents.peers import find_owner
 from peer.agents.turns import causes
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
@@ -29,7 +29,6 @@ from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
 from soma_protocol import canonical, limits
@@ -84,18 +83,6 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
         if is_request and causes.get_authority(peer, message) == "owner":
             return Reader(message.author, message)
     return None
-
-
-def find_owner(peer: LocalPeer) -> str:
-    """Return the full address of the first machine of an agent's owner, or else of its host."""
-    authorization = get_authorization(peer)
-    host = authorization.get_host(peer.name)
-    roster = authorization.roster
-    if roster is not None and (member := roster.get_member(host)):
-        for squad in member.squads:
-            if roster.is_owner(squad) and squad in authorization.active_members:
-                return peer.full_address(squad)
-    return peer.full_address(host)
 
 
 def send_final_text(

@@ -13,6 +13,18 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError
 
 
+def find_owner(peer: LocalPeer) -> str:
+    """Return the full address of the first machine of an agent's owner, or else of its host."""
+    authorization = get_authorization(peer)
+    host = authorization.get_host(peer.name)
+    roster = authorization.roster
+    if roster is not None and (member := roster.get_member(host)):
+        for squad in member.squads:
+            if roster.is_owner(squad) and squad in authorization.active_members:
+                return peer.full_address(squad)
+    return peer.full_address(host)
+
+
 @contextmanager
 def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
     """Yield the peer that hosts an agent.

@@ -31,7 +31,7 @@ class SendAction(NamedTuple):
     record: Callable[[Callable[[Sequence[str]], None] | None, Sequence[str]], None]
     bodies: Sequence[Body]
     priority: int | None
-    actions: ActionList | None
+    actions: ActionList | None = None
 
 
 PeerT_contra = TypeVar(

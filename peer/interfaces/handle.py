@@ -138,6 +138,6 @@ def _attach_journal(peer: LocalPeer) -> None:
     from peer.home.agent_facts import is_agent_home
 
     if is_agent_home(peer.home):
-        from peer.agents.journal.mail import attach_journal
+        from peer.agents.connections.actions import attach_journal
 
         attach_journal(peer)

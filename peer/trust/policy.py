@@ -351,6 +351,15 @@ class Classifier:
         member = self._find_member(author)
         return bool(member and member.host)
 
+    def is_owner(self, name: str) -> bool:
+        """Return whether a peer is one through which the local user reads and writes."""
+        return self.classify(name) in OWNERS
+
+    def is_owners_agent(self, name: str) -> bool:
+        """Return whether a peer is an agent of the local user, and of nobody else (CALL-21)."""
+        has_no_other_user = {*self.list_users(name)} <= {*self.list_users(self._name)}
+        return self.classify(name) is Party.OWN_AGENT and has_no_other_user
+
     def is_valid_signer(self, author: str, key: str | None) -> bool:
         """Return whether an item that may be years old can be attributed to a member.
 

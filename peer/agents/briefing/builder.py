@@ -267,7 +267,9 @@ def list_journal(
         turn: A turn of the journal.
         before_id: Only turns with a lower id are described.
     """
-    actions = list(describe_actions(peer, peer.home[JournalStore].list_entries(turn.journal_id)))
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
+    calls = peer.home[CallStore].list_in_journal(turn.journal_id)
+    actions = list(describe_actions(peer, entries, {call.entry_id: call.outcome for call in calls}))
     for action in actions:
         action["text"] = one_line(action["text"], _ACTION_CHARS)
         action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)

@@ -9,11 +9,13 @@ agents hands them up. All of the owner's machines count as one reader.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from peer.agents.connections.permissions import format_target
 from peer.agents.connections.store import CallStore, StoredCall
+from peer.agents.journal.mail import MailJournal
+from peer.agents.journal.replay import find_calling_turn
 from peer.agents.turns.causes import list_replies
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.store import TurnStore
@@ -23,13 +25,24 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.storage.database import Store
 from peer.home.text import JsonModel, format_timestamp, one_line
-from peer.trust.policy import OWN_PEERS, OWNERS, Action, build_classifier, is_allowed
+from peer.home.turn_journal import SendAction
+from peer.trust.policy import Action, build_classifier, is_allowed
 from soma_protocol import canonical, limits, wire
-from soma_protocol.messages import ActionList, ReportedCall
+from soma_protocol.messages import (
+    ActionList,
+    Answer,
+    Attachment,
+    Body,
+    Note,
+    Question,
+    ReportedCall,
+)
+from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 
 MAX_LIST_BYTES = 10_000  # With the longest final text, an item then still fits.
 OWNER = ""  # As a reader, it stands for all machines of the agent's owner.
+_MAX_HEAD_BYTES = 5_000
 _TEXT_CHARS = 200
 _OMITTED = "omitted"
 _UNSENT = ("held", "denied")
@@ -138,9 +151,8 @@ def _hide_arguments(call: ReportedCall) -> ReportedCall:
 def prepare_report(agent: LocalPeer, request_id: str, address: str) -> Report:
     """Return the calls of a request and of its children that a peer has not been told."""
     classifier = build_classifier(agent)
-    party = classifier.classify(address)
-    report = Report(OWNER if party in OWNERS else address)
-    if not (request_id and is_allowed(Action.WAKE, [party])):
+    report = Report(OWNER if classifier.is_owner(address) else address)
+    if not (request_id and classifier.allows(Action.WAKE, address)):
         return report
     entries = []
     for journal_id in _list_journal_ids(agent, request_id):
@@ -152,8 +164,7 @@ def prepare_report(agent: LocalPeer, request_id: str, address: str) -> Report:
         ]
         relayed = _list_child_entries(agent, journal_id)
         entries += [entry for entry in relayed if told.get(entry.subject) != entry.outcome]
-    has_same_users = {*classifier.list_users(address)} <= {*classifier.list_users(agent.name)}
-    shows_arguments = party in OWNERS or (party in OWN_PEERS and has_same_users)
+    shows_arguments = report.reader == OWNER or classifier.is_owners_agent(address)
     return Report(report.reader, entries, shows_arguments)
 
 
@@ -195,11 +206,46 @@ def _read_replies(agent: LocalPeer, journal_id: int) -> Iterator[Entry]:
                 continue
             name = agent.short_name(reply.author)
             for call in head.actions.calls:
-                claimed_by = call.claimed_by if party in OWN_PEERS else name
+                claimed_by = call.claimed_by if classifier.is_owners_agent(name) else name
                 relayed = replace(call, agent=call.agent or name, claimed_by=claimed_by)
                 yield Entry(journal_id, f"{reply.author}/{call.id}", relayed)
             if head.actions.omitted:
                 yield Entry(journal_id, f"{reply.author}/{reply.id}", None, head.actions.omitted)
+
+
+def attach_journal(agent: LocalPeer) -> None:
+    """Let an open agent send items for its turns, with their journal and their actions."""
+    agent.turn_journal = _ReportingJournal()
+
+
+class _ReportingJournal(MailJournal):
+    """Lists the calls with a message that a turn itself sends to its asker or its owner."""
+
+    def begin_send(
+        self,
+        peer: LocalPeer,
+        recipients: Sequence[tuple[str, str]],
+        bodies: Sequence[Body],
+        re: str | None,
+        files: Sequence[Attachment],
+    ) -> SendAction | None:
+        action = super().begin_send(peer, recipients, bodies, re, files)
+        turn = find_calling_turn(peer)
+        if not (action and turn and len(recipients) == len(bodies) == 1):
+            return action
+        [(address, _)], [body] = recipients, bodies
+        is_reader = action.question or (address != ALL and build_classifier(peer).is_owner(address))
+        size = len(canonical.encode(wire.dump(body))) + MAX_LIST_BYTES + _MAX_HEAD_BYTES
+        has_room = isinstance(body, Note | Answer | Question) and size <= limits.item_bytes_max
+        if not (is_reader and has_room):
+            return action  # A later message lists them.
+        report = prepare_report(peer, turn.request_id, address)
+
+        def record_both(then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
+            action.record(then, ids)
+            report.record(peer)
+
+        return action._replace(record=record_both, actions=report.build_list())
 
 
 def describe_call(agent: LocalPeer, call: StoredCall) -> ReportedCall:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-from peer.agents.connections.actions import describe_call
+from peer.agents.connections.actions import attach_journal, describe_call
 from peer.agents.connections.paths import list_repeated_fields
 from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.connections.states import (
@@ -22,9 +22,7 @@ from peer.agents.connections.states import (
     save_call,
 )
 from peer.agents.connections.store import CALL, CallStore, StoredCall
-from peer.agents.final_text import find_owner
-from peer.agents.journal.mail import attach_journal
-from peer.agents.peers import iter_hosted_agents, open_host
+from peer.agents.peers import find_owner, iter_hosted_agents, open_host
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer

@@ -109,12 +109,6 @@ class CallStore(Store):
         """Return the call with an id, or with the subject of one of its causes, or None."""
         return next(iter(self._select("id = ?", call_id.partition("/")[0])), None)
 
-    def find_by_entry(self, journal_id: int, entry_id: int) -> StoredCall | None:
-        """Return the call that a journal's entry describes, or None."""
-        return next(
-            iter(self._select("journal_id = ? AND entry_id = ?", journal_id, entry_id)), None
-        )
-
     def list_open(self) -> list[StoredCall]:
         """Return the calls that are in one of `OPEN_STATES`."""
         sql = f"SELECT {_FIELDS} FROM call WHERE {_IS_OPEN} ORDER BY entry_id"

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
-from peer.agents.connections.store import CALL, CallStore
 from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry
 from peer.agents.turns import causes
 from peer.bus.mail.sender import find_message
@@ -56,8 +55,16 @@ class JournalAction(TypedRow):
     outcome: str | None = None
 
 
-def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterator[JournalAction]:
-    """Yield a row for each action, or for each item of one that sent several."""
+def describe_actions(
+    peer: LocalPeer, entries: Iterable[JournalEntry], outcomes: Mapping[int, str] | None = None
+) -> Iterator[JournalAction]:
+    """Yield a row for each action, or for each item of one that sent several.
+
+    Args:
+        peer: The agent.
+        entries: Entries of its journals.
+        outcomes: The outcomes of changing calls, by the id of their entry.
+    """
     for entry in entries:
         describe = partial(
             JournalAction,
@@ -68,9 +75,7 @@ def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterat
             replayed_in=None if entry.last_turn_id == entry.turn_id else entry.last_turn_id,
         )
         if entry.kind not in (ITEM, NOTICE):
-            calls = peer.home[CallStore]
-            call = calls.find_by_entry(entry.journal_id, entry.id) if entry.kind == CALL else None
-            yield describe(outcome=call.outcome if call else None)
+            yield describe(outcome=(outcomes or {}).get(entry.id))
             continue
         for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)

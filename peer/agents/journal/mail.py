@@ -4,7 +4,7 @@ Each call of `send_items` in a turn is one entry of the journal, which commits w
 (CAUSE-7). A note or answer for the asker of the turn's question is an interim reply to it, because
 the turn may still send more or fail (CAUSE-9).
 
-`attach_journal` gives these rules to the mail layer, as the value `LocalPeer.turn_journal`.
+`peer.agents.connections.actions.attach_journal` gives these rules to the mail layer.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from peer.agents.connections.actions import MAX_LIST_BYTES, OWNER, Report, prepare_report
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
@@ -20,23 +19,20 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.turn_journal import SendAction, TurnJournal
-from soma_protocol import canonical, limits, wire
+from soma_protocol import wire
 from soma_protocol.messages import Answer, Attachment, Body, Note, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 # The routing of a question fills these in, and may decide differently in a repeated turn.
 _DERIVED_FIELDS = ("preferred_peers", "known_answer")
-_MAX_HEAD_BYTES = 5_000
 
 
-def attach_journal(agent: LocalPeer) -> None:
-    """Let an open agent send items for its turns."""
-    agent.turn_journal = _Journal()
+class MailJournal(TurnJournal[LocalPeer]):
+    """The journal of an agent's turns, as the mail layer uses it."""
 
-
-class _Journal(TurnJournal[LocalPeer]):
     def get_depth(self, peer: LocalPeer) -> int | None:
+        """See `TurnJournal`."""
         turn = peer.home[TurnStore].get_last_turn()
         return turn.depth if turn else None
 
@@ -48,6 +44,7 @@ class _Journal(TurnJournal[LocalPeer]):
         re: str | None,
         files: Sequence[Attachment],
     ) -> SendAction | None:
+        """See `TurnJournal`."""
         if (turn := find_calling_turn(peer)) is None:
             return None
         question = _find_served_question(peer, turn)
@@ -58,11 +55,9 @@ class _Journal(TurnJournal[LocalPeer]):
             and all(isinstance(body, Note | Answer) for body in bodies)
         )
         arguments = describe_send([label for _, label in recipients], bodies, re, files)
-        report = _prepare_report(peer, turn, addresses, bodies, is_reply=is_reply)
 
         def record(then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
             record_action(peer, turn, ITEM, arguments, result=" ".join(ids))
-            report.record(peer)
             if then is not None:
                 then(ids)
 
@@ -74,34 +69,15 @@ class _Journal(TurnJournal[LocalPeer]):
             is_public = ALL in addresses or any("@" in peer.short_name(to) for to in addresses)
             bodies = bodies if is_public else [_name_parent(body, request) for body in bodies]
             priority = request.priority
-        replied = question if is_reply else None
-        return SendAction(replied, earlier_ids, record, bodies, priority, report.build_list())
+        return SendAction(question if is_reply else None, earlier_ids, record, bodies, priority)
 
     def was_sent_by_earlier_turn(self, peer: LocalPeer, item_id: str) -> bool:
+        """See `TurnJournal`."""
         turn = find_calling_turn(peer)
         return turn is not None and any(
             entry.turn_id != turn.id and item_id in (entry.result or "").split()
             for entry in peer.home[JournalStore].list_entries(turn.journal_id)
         )
-
-
-def _prepare_report(
-    peer: LocalPeer,
-    turn: TurnRecord,
-    addresses: Sequence[str],
-    bodies: Sequence[Body],
-    *,
-    is_reply: bool,
-) -> Report:
-    """Return the calls that a turn's message lists: none, unless it is for its asker or owner."""
-    nothing = Report(OWNER)
-    if len(addresses) != 1 or len(bodies) != 1 or addresses[0] == ALL:
-        return nothing
-    size = len(canonical.encode(wire.dump(bodies[0]))) + MAX_LIST_BYTES + _MAX_HEAD_BYTES
-    if not isinstance(bodies[0], Note | Answer | Question) or size > limits.item_bytes_max:
-        return nothing  # A later message lists them.
-    report = prepare_report(peer, turn.request_id, addresses[0])
-    return report if is_reply or report.reader == OWNER else nothing
 
 
 def _name_parent(body: Body, request: Request) -> Body:

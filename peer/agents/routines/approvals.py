@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
-from peer.agents.final_text import find_owner
-from peer.agents.peers import iter_hosted_agents, open_host
+from peer.agents.peers import find_owner, iter_hosted_agents, open_host
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.store import RoutineStore, StoredRoutine

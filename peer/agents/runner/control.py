@@ -12,8 +12,9 @@ from collections.abc import Sequence
 from peer.agents.connections.actions import count_changes, prepare_report
 from peer.agents.connections.states import update_calls
 from peer.agents.connections.store import CallStore
-from peer.agents.final_text import find_owner, queue_report
+from peer.agents.final_text import queue_report
 from peer.agents.journal.store import CANCELLATION, JournalStore
+from peer.agents.peers import find_owner
 from peer.agents.turns.cancellation import cancel_request
 from peer.agents.turns.causes import collect_causes, find_cause_message, get_text
 from peer.agents.turns.limits import find_obstacle, pause_agent, resume_agent
@@ -32,7 +33,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import format_count, one_line
 from peer.trust.governance.charter_rules import evaluate_policy
-from peer.trust.policy import Action, Party, build_classifier, find_allowed_ids, is_from_owner
+from peer.trust.policy import Action, build_classifier, find_allowed_ids, is_from_owner
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Control, ControlAction, ControlResult, Item, Note, Question
@@ -184,7 +185,7 @@ def _report_remaining_calls(agent: LocalPeer, request_id: str) -> None:
         if prepare_report(agent, request_id, first.author).has_changes:
             _send_notice(agent, request_id, first)
         is_child = first.kind == Question.kind and first.audience != ALL
-        if is_child and build_classifier(agent).classify(first.author) is Party.OWN_AGENT:
+        if is_child and build_classifier(agent).is_owners_agent(first.author):
             return  # The parent hands them up.
     report = prepare_report(agent, request_id, find_owner(agent))
     if report.has_changes:

@@ -15,7 +15,6 @@ from functools import partial
 
 from peer.agents.final_text import (
     extract_linked_answer,
-    find_owner,
     find_reader,
     remove_own_ids,
     report_refusals,
@@ -24,6 +23,7 @@ from peer.agents.final_text import (
     settle_other_questions,
 )
 from peer.agents.journal.store import ITEM, JournalStore
+from peer.agents.peers import find_owner
 from peer.agents.routines.reminders import set_follow_up
 from peer.agents.routines.store import RoutineStore
 from peer.agents.turns import causes, linked, outcomes

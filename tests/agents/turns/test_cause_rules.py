@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.agents.journal.mail import attach_journal
+from peer.agents.connections.actions import attach_journal
 from peer.agents.runner import lifecycle
 from peer.agents.turns import causes
 from peer.agents.turns.limits import pause_agent

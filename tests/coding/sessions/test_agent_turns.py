@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
-from peer.agents.journal.mail import attach_journal
+from peer.agents.connections.actions import attach_journal
 from peer.agents.turns import limits
 from peer.bus.mail.wake_report import NotWoken, explain_sent
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from peer.agents.connections.actions import attach_journal
 from peer.agents.definition.config import AgentConfig, save_agent_config
-from peer.agents.journal.mail import attach_journal
 from peer.agents.runner import lifecycle
 from peer.agents.turns.store import Cause, TurnRecord, TurnResult
 from peer.bus.mail.send import send_items

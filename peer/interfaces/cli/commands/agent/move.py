@@ -14,10 +14,10 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.engine_keys import list_engine_warnings
-from peer.agents.final_text import find_owner
 from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
+from peer.agents.peers import find_owner
 from peer.agents.replication.copies import sort_omissions
 from peer.agents.replication.receive import receive_copies
 from peer.agents.snapshots.scan import format_path
