@@ -47,6 +47,7 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.agents.connections.calls import TransportOpener
+    from peer.agents.requests.summaries import RequestSummary
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import Kind, Sent
     from peer.knowledge.insights.feedback import Verdict
@@ -95,6 +96,10 @@ class _Operations(Protocol):
     def reply(self, id: str, text: str, *, fyi: bool, attach: Sequence[str]) -> Sent: ...
     def message(self, id: str) -> Message: ...
     def mark_read(self, messages: Iterable[Message]) -> None: ...
+    def list_requests(self, *, include_finished: bool) -> Sequence[RequestSummary]: ...
+    def get_request(self, id: str) -> RequestSummary: ...
+    def cancel_request(self, id: str) -> RequestSummary: ...
+    def retry_request(self, id: str) -> RequestSummary: ...
     def share(
         self,
         text: str,
@@ -121,6 +126,7 @@ class Turn(Generic[PeerT]):
     Attributes:
         peer: The agent's `Peer`, with which the APIs of extensions act for this turn.
         agent: The agent's name.
+        request: The id of the request that the turn serves.
         now: The time at which the turn began.
         messages: The new messages: any question, then the others, oldest first.
         open_questions: In a continuation, the original question.
@@ -139,6 +145,7 @@ class Turn(Generic[PeerT]):
         self.peer = peer
         self._operations = cast(_Operations, peer)
         self.agent = briefing.agent
+        self.request = briefing.request
         self.now = datetime.fromisoformat(briefing.now)
         self.messages = briefing.messages
         self.open_questions = briefing.open_questions
@@ -199,6 +206,32 @@ class Turn(Generic[PeerT]):
         message = self._operations.message(message_id)
         self._operations.mark_read([message])
         return message.text
+
+    def list_requests(self, *, include_finished: bool = False) -> Sequence[RequestSummary]:
+        """Return the agent's open and failed requests, and those that it has started.
+
+        `reply` with the id of one that it has started adds to that one.
+        """
+        return self._operations.list_requests(include_finished=include_finished)
+
+    def get_request(self, request_id: str) -> RequestSummary:
+        """Return one of those requests in any state, or raise `NotFoundError`."""
+        return self._operations.get_request(request_id)
+
+    def cancel_request(self, request_id: str) -> RequestSummary:
+        """Cancel a request, and return it. Another agent confirms that in a reply to its question.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            HumanNeededError: It is the agent's own, and this turn serves neither the owner nor its
+                requester.
+            SomaError: It is the agent's own, and is done or is the one that this turn serves.
+        """
+        return self._operations.cancel_request(request_id)
+
+    def retry_request(self, request_id: str) -> RequestSummary:
+        """Queue a failed request again, and return it. It raises like `cancel_request`."""
+        return self._operations.retry_request(request_id)
 
     def call(self, connection: str, method: str, path: str = "", *, data: object = None) -> str:
         """Call a connection, and return the body of the reply.

@@ -61,6 +61,8 @@ MAX_RECENT_TURNS = 3
 MAX_ROUTINES = 10
 MAX_PROPOSALS = 10
 MAX_ALERTS = 5
+MAX_REQUESTS = 10
+MAX_EARLIER_INPUTS = 10  # Of one request, apart from its first.
 MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
@@ -81,6 +83,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     # Every tick of an agent imports this module, and most start no turn.
     from peer.agents.briefing.insights import select_insights
     from peer.agents.briefing.memories import add_memories
+    from peer.agents.briefing.requests import list_open_requests
     from peer.agents.briefing.team import list_team
 
     config = load_agent_config(peer.home)
@@ -149,6 +152,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         omitted={name: count for name, count in omitted.items() if count},
         sections=sections,
         request=turn.request_id,
+        requests=keep_first("requests", list_open_requests(peer, turn), MAX_REQUESTS),
     )
     return add_memories(peer, briefing, subjects)
 
@@ -267,9 +271,12 @@ def list_journal(
         turn: A turn of the journal.
         before_id: Only turns with a lower id are described.
     """
-    entries = peer.home[JournalStore].list_entries(turn.journal_id)
-    calls = peer.home[CallStore].list_in_journal(turn.journal_id)
-    actions = list(describe_actions(peer, entries, {call.entry_id: call.outcome for call in calls}))
+    turns = _list_request_turns(peer, turn)
+    actions: list[JournalAction] = []
+    for journal_id in dict.fromkeys(earlier.journal_id for earlier in turns):
+        entries = peer.home[JournalStore].list_entries(journal_id)
+        calls = peer.home[CallStore].list_in_journal(journal_id)
+        actions += describe_actions(peer, entries, {call.entry_id: call.outcome for call in calls})
     for action in actions:
         action["text"] = one_line(action["text"], _ACTION_CHARS)
         action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)
@@ -284,11 +291,36 @@ def list_journal(
                 ]
     kept = _fit_actions(actions)
     rows = []
-    for earlier in peer.home[TurnStore].list_journal_turns(turn.journal_id):
+    for earlier in turns:
         own = [row for row in kept if row.turn == earlier.id]
-        if earlier.id < before_id and (own or earlier.id >= before_id - MAX_RECENT_TURNS):
-            rows.append(JournalTurn(**_describe_turn(earlier), error=earlier.error, actions=own))
+        is_first = earlier.id == earlier.journal_id != turn.journal_id
+        inputs = _quote_inputs(peer, earlier.journal_id) if is_first else []
+        if earlier.id < before_id and (own or inputs or earlier.id >= before_id - MAX_RECENT_TURNS):
+            fields = _describe_turn(earlier)
+            rows.append(JournalTurn(**fields, error=earlier.error, actions=own, inputs=inputs))
     return rows, len(actions) - len(kept)
+
+
+def _list_request_turns(peer: LocalPeer, turn: TurnRecord) -> list[TurnRecord]:
+    """Return the turns of a turn's journal, and of the first and the last inputs of its request."""
+    store = peer.home[TurnStore]
+    others = dict.fromkeys(each.journal_id for each in store.list_request_turns(turn.request_id))
+    journal_ids = {*list(others)[:1], *list(others)[-MAX_EARLIER_INPUTS:], turn.journal_id}
+    return sorted(each for key in journal_ids for each in store.list_journal_turns(key))
+
+
+def _quote_inputs(peer: LocalPeer, journal_id: int) -> list[QuotedMessage]:
+    quotes = []
+    for cause in peer.home[TurnStore].list_inputs(journal_id):
+        if message := causes.find_cause_message(peer, cause):
+            trusted = _keep_trusted(peer, [message])
+            quotes += [_quote_message(peer, each, _THREAD_CHARS) for each in trusted]
+        elif cause.text:
+            run = peer.home[RoutineStore].find_run(cause.subject)
+            data = (run.data or b"").decode(errors="replace") if run else ""
+            text = one_line(f"{cause.text} {data}", _THREAD_CHARS)
+            quotes.append(QuotedMessage(id="", sender=cause.routine or cause.kind, text=text))
+    return quotes[-MAX_ENTRIES:]
 
 
 def _fit_actions(actions: Sequence[JournalAction]) -> list[JournalAction]:

@@ -89,6 +89,7 @@ def _iter_shown_texts(briefing: TurnBriefing) -> Iterator[str]:
         yield from (entry.text for entry in message.history)
     for turn in briefing.journal:
         yield turn.summary
+        yield from (entry.text for entry in turn.inputs)
         yield from (action.text for action in turn.actions)
     for last in briefing.recent_turns[-1:]:
         yield last.summary

@@ -130,15 +130,35 @@ class PastTurn(TypedRow):
 
 
 class JournalTurn(PastTurn):
-    """An earlier turn that served the same causes.
+    """An earlier turn that served the same request.
 
     Attributes:
+        inputs: For the first turn of an earlier input, the messages or the routine that it served.
         error: The reason for its failure, or "".
         actions: Its actions, which have taken effect.
     """
 
     error: str
     actions: Sequence[JournalAction]
+    inputs: Sequence[QuotedMessage] = ()
+
+
+class OpenRequest(TypedRow):
+    """One of the agent's requests that is open or has failed.
+
+    Attributes:
+        id: Its id.
+        sender: The requester's name, or "".
+        title: The start of its first message, or of its routine's text.
+        state: `queued`, `running`, `waiting` or `failed`.
+        waiting_for: A phrase for each thing that it waits for.
+    """
+
+    id: str
+    sender: str
+    title: str
+    state: str
+    waiting_for: Sequence[str]
 
 
 class SentItem(TypedRow):
@@ -283,6 +303,7 @@ class TurnBriefing(JsonModel):
         role: Its role.
         now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
         request: The id of the request that it serves.
+        requests: Its open requests, the latest first. This one is among them if it waits too.
         causes: The reasons for the turn.
         messages: The new messages: any question, then the others, oldest first. In a continuation,
             these are the answers.
@@ -290,7 +311,7 @@ class TurnBriefing(JsonModel):
         reader: The name of the peer that gets the final text, or "" if that is only logged.
         audience: A phrase that names the clusters that can read its insights and its questions to
             all, unless they have the topic `local`.
-        journal: The earlier turns that served the same causes, oldest first.
+        journal: The earlier turns that served the same request, oldest first.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         routines: The next routines and reminders. Their texts may be cut.
         proposals: The proposed changes that are unfinished, or were decided recently.
@@ -333,6 +354,7 @@ class TurnBriefing(JsonModel):
     sections: dict[str, Any]
     request: str = ""
     open_alerts: Sequence[QuotedMessage] = ()
+    requests: Sequence[OpenRequest] = ()
 
     @property
     def is_restricted(self) -> bool:

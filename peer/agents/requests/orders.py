@@ -1,4 +1,4 @@
-"""Cancel or retry a request, on whichever machine its agent runs (REQUEST-7, REQUEST-9).
+"""Cancel, retry or add to a request, on whichever machine its agent runs (REQUEST-7, REQUEST-9).
 
 The user's order changes a local agent's database at once, so it needs no shared folder. Any other
 order is a `control` message, which `peer.agents.runner.control` obeys.
@@ -7,6 +7,7 @@ order is a `control` message, which `peer.agents.runner.control` obeys.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Literal, NamedTuple
 
@@ -18,14 +19,16 @@ from peer.agents.status import open_local_agents
 from peer.agents.turns.cancellation import queue_order
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.store import Request, TurnStore
+from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.cancel import cancel_message
-from peer.bus.mail.send import send_items
+from peer.bus.mail.send import Sent, send_items
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
+from peer.home.validation import validate_text
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.messages import Control, ControlResult
+from soma_protocol.messages import Control, ControlResult, Question
 
 OrderAction = Literal["cancel", "retry"]
 
@@ -107,3 +110,16 @@ def update_order(viewer: LocalPeer, order: Order) -> Order:
             result = ControlResult(is_applied=fields["is_applied"], text=fields["text"])
             return order._replace(result=result)
     return order
+
+
+def add_to_request(
+    host: LocalPeer, prefix: str, text: str, files: Sequence[AttachmentSource] = ()
+) -> Sent:
+    """Reply to a request whose first message is not on this machine, such as a routine's run.
+
+    Raises:
+        NotFoundError: The user's agents have no such request.
+    """
+    request = find_request(host, prefix)
+    body = Question(text=validate_text(text))
+    return send_items(host, [request.agent], [body], re=request.id, thread=request.id, files=files)

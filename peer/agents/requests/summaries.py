@@ -158,6 +158,12 @@ def format_time(time_ms: int) -> str:
     return format_timestamp(min(max(int(time_ms), 1), _MAX_TIME_MS))
 
 
+def describe_wait(wait: Wait) -> str:
+    """Return the phrase of a wait, with the name or the short id of its subject."""
+    name = wait.id if wait.kind == "reminder" else wait.id[:8]
+    return f"{wait.text} ({name})" if name else wait.text
+
+
 def get_title(message: StoredMessage) -> str:
     """Return the title of the request that a message starts."""
     return one_line(get_text(message)[: 4 * TITLE_CHARS], TITLE_CHARS) or _NO_TEXT
@@ -172,7 +178,7 @@ def summarize_requests(
         agent: The agent, or its copy.
         ids: The full ids. Unknown ones are skipped.
         is_for_agent: Whether the agent reads them. It sees no text that it may not read otherwise,
-            and no question of a linked cluster.
+            nor a linked cluster's question or an unaccepted sender's.
     """
     store = agent.home[TurnStore]
     requests = sorted(store.load_requests(ids).values(), key=lambda request: request.added_at)
@@ -186,9 +192,10 @@ def summarize_requests(
     summaries = []
     for request in requests:
         own = progress.get(request.id)
-        if own is None or (is_for_agent and own.kind == LINKED):
-            continue
         unfinished = causes.get(request.id, [])
+        is_unaccepted = any(cause.state == "unaccepted" for cause in unfinished)
+        if own is None or (is_for_agent and (own.kind == LINKED or is_unaccepted)):
+            continue
         state = derive_state(
             unfinished,
             is_running=turn is not None and turn.request_id == request.id,
@@ -267,7 +274,7 @@ def _collect_waits(agent: LocalPeer) -> dict[str, list[Wait]]:
     for cause in causes:
         since = format_time(cause.added_at) if cause.state in ("unaccepted", "waiting") else ""
         if cause.state == "unaccepted":
-            text = "your approval of its sender"
+            text = "the approval of its sender"
             waits.setdefault(cause.request_id, []).append(Wait("approval", "", since, text))
         elif cause.state == "waiting" and cause.request_id not in waits:
             waits[cause.request_id] = [
@@ -292,8 +299,8 @@ def _describe_awaited(agent: LocalPeer, awaited: Sequence[Cause]) -> Iterator[tu
         name = agent.short_name(message.audience) if message and message.is_local else ""
         if cause.kind == CALL and (call := calls.get(subject.partition("/")[0])):
             text = {
-                "held": "your approval of a call to {}",
-                "unknown": "your decision about a call to {} whose outcome is unknown",
+                "held": "the approval of a call to {}",
+                "unknown": "a decision about a call to {} whose outcome is unknown",
             }.get(call.state, "the result of a call to {}").format(call.connection)
             yield cause, Wait("approval", compute_approval_id(agent.name, call), since, text)
         elif cause.kind == CANCELLING:

@@ -52,6 +52,7 @@ def send_reply(
     """Reply to a message in its thread and mark it as read.
 
     A person's reply to an agent's note or answer is a question, so that a final text comes back.
+    So is any peer's reply to its own message to an agent, which adds to that request.
 
     Args:
         peer: The local peer.
@@ -62,15 +63,25 @@ def send_reply(
         in_transaction: See `send_items`.
 
     Raises:
-        UsageError: The message is the peer's own, or a publication from another cluster that is not
-            a question.
+        UsageError: The message is the peer's own and not to an agent, or is a publication from
+            another cluster that is not a question.
     """
     message = peer.home.messages.get(prefix)
     if message.is_local:
         short_id = message.id[:8]
-        raise UsageError(
-            f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
-            f"{short_id}`"
+        if not get_authorization(peer).get_host(peer.short_name(message.audience)):
+            raise UsageError(
+                f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
+                f"{short_id}`"
+            )
+        return send_items(
+            peer,
+            [message.audience],
+            [Question(text=text)],
+            re=message.id,
+            thread=message.thread,
+            files=files,
+            in_transaction=in_transaction,
         )
     if peer.caller.session_id is not None:
         head = load_readable_head(message)

@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     import peer.interfaces.operations.message.reply
     import peer.interfaces.operations.message.show
     import peer.interfaces.operations.message.trace
+    import peer.interfaces.operations.request
     import peer.interfaces.operations.send
     import peer.interfaces.operations.status.show
     import peer.interfaces.operations.status.spend  # noqa: F401
@@ -83,6 +84,10 @@ class Peer(PeerHandle):
     message = reading.get_message
     thread = reading.list_thread
     mark_read = reading.mark_read
+    list_requests = operations.request.list_requests
+    get_request = operations.request.show_request
+    cancel_request = operations.request.cancel_request
+    retry_request = operations.request.retry_request
     share = operations.knowledge.add.share
     ask = operations.knowledge.add.ask
     rate = operations.knowledge.add.rate

@@ -27,6 +27,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import ToolHandler, check_range
+from peer.interfaces.operation import find_operation
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights
 from peer.interfaces.operations.message.reply import reply as reply_operation
 from peer.knowledge.questions.findings import is_searched_above
@@ -160,6 +161,19 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
         yield "Distant clusters were not searched. A question to `all` searches them."
 
 
+def requests(
+    peer: Peer, action: Literal["list", "show", "cancel", "retry"] = "list", id: str = ""
+) -> Iterator[str]:
+    """List your open requests and those that you have started, or act on one by its id.
+
+    To add to one that you have started, `reply` to its id.
+    """
+    operation = find_operation(f"request {action}")
+    assert operation is not None
+    arguments = {} if action == "list" else {"id": id or None}
+    return format_tool_result(operation.run(peer.local, arguments))
+
+
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     """Optionally record what you did, for your next turns and your owner's log.
 
@@ -182,6 +196,7 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
         read_message,
         _add_readers(share_insight, f"It is for {readers}.", is_exported),
         recall,
+        requests,
         finish,
     ]
 

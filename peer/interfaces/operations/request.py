@@ -8,7 +8,7 @@ from typing import Annotated
 
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.requests.board import find_request, load_board
-from peer.agents.requests.summaries import RequestSummary
+from peer.agents.requests.summaries import RequestSummary, describe_wait
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.clock import sleep_ms
@@ -186,10 +186,10 @@ def _format_entry(request: RequestSummary, indent: str) -> Iterator[str]:
 
 def _format_waits(request: RequestSummary, indent: str) -> Iterator[str]:
     texts = [request.reason] if request.reason else []
-    for wait in request.waiting_for:
-        name = wait.id if wait.kind == "reminder" else wait.id[: output.ID_CHARS]
-        label = f" ({name})" if name else ""
-        texts.append(f"waits for {wait.text}{label}, since {format_minute(wait.since)} UTC")
+    texts += (
+        f"waits for {describe_wait(wait)}, since {format_minute(wait.since)} UTC"
+        for wait in request.waiting_for
+    )
     width = (output.get_terminal_width() or _WIDTH) - len(indent)
     for text in texts:
         yield from (indent + line for line in wrap_line(output.sanitize_line(text), width))

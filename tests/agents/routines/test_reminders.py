@@ -122,15 +122,16 @@ def test_routine_that_the_owner_asked_for_runs_and_is_announced_once(make_team) 
 
 
 @pytest.mark.parametrize("is_approved", [True, False])
-@pytest.mark.parametrize("senders", [["other"], [OWNER, "other"]])
+@pytest.mark.parametrize("has_owners_remark", [False, True])
 def test_routine_that_a_teammate_asked_for_needs_approval(
-    make_team, senders: list[str], is_approved: bool
+    make_team, has_owners_remark: bool, is_approved: bool
 ) -> None:
     """ROUTINE-6."""
     aide = on_mail(lambda turn: turn.add_routine("Report.", every="1d"))
     team = make_team(aide=aide, other=lambda turn: None)
-    for sender in senders:
-        team.api(sender).send("aide", "Report every day.")
+    if has_owners_remark:
+        team.api().send("all", "Good morning.")  # It joins the next turn.
+    team.api("other").send("aide", "Report every day.")
     team.run(3, DAY_MS)
     assert len(team.list_turns("aide")) == len(team.read_inbox()) == 1
     [request] = list_pending(team[OWNER])

@@ -11,7 +11,7 @@ import pytest
 
 from peer import NotFoundError, Turn
 from peer.agents.definition.config import Routine
-from peer.agents.routines.runs import run_by_hand
+from peer.agents.routines.runs import MAX_WAITING_RUNS, run_by_hand
 from peer.agents.routines.slots import collect_runs
 from peer.agents.routines.status import list_routines
 from peer.agents.runner import lifecycle
@@ -90,7 +90,7 @@ def test_changed_time_zone_moves_the_next_slot(make_team) -> None:
         assert hour in (list_routines(team["books"])[0].next_at or "")
 
 
-def test_new_slot_replaces_one_that_was_set_aside_and_continues_its_journal(make_team) -> None:
+def test_new_slot_cancels_one_that_was_set_aside_and_has_its_own_journal(make_team) -> None:
     """ROUTINE-2."""
 
     def report(turn: Turn) -> None:
@@ -110,19 +110,19 @@ def test_new_slot_replaces_one_that_was_set_aside_and_continues_its_journal(make
     assert resume_agent(team["books"]) == 0
     team.run(2)
     assert [turn.outcome for turn in team.list_turns("books")] == [*["failed"] * 3, "done"]
-    assert team.read_inbox().count(("note", "Ordered kettles.")) == 1
-    team.run(1, HOUR_MS)
     assert team.read_inbox().count(("note", "Ordered kettles.")) == 2
+    states = [request.state for request in team.api().list_requests(include_finished=True)]
+    assert states == ["cancelled", "done"]
 
 
-def test_routine_whose_slots_each_fail_once_is_reported_once(make_team) -> None:
+def test_routine_that_keeps_failing_is_reported_once(make_team) -> None:
     team = make_team(books=lambda turn: str(1 // 0))
     define(team, HOURLY)
-    team.run(7, HOUR_MS)
-    assert len(team.read_inbox()) == 1
+    team.run(12, HOUR_MS)
+    assert len(team.read_inbox()) == 2  # One about the failure, and one about the skipped slots.
 
 
-def test_missed_slots_become_one_but_every_manual_run_is_kept(make_team) -> None:
+def test_slots_are_skipped_while_a_run_is_queued_but_every_manual_run_is_kept(make_team) -> None:
     """ROUTINE-2, ROUTINE-7."""
     team = make_team(books=lambda turn: None)
     marks.set_mark(team.network.folder(OWNER), marks.SCHEDULED)
@@ -134,7 +134,7 @@ def test_missed_slots_become_one_but_every_manual_run_is_kept(make_team) -> None
     assert list_item_kinds(team) == ["stalled_routine"]
     resume_agent(team["books"])
     team.run(5)
-    assert team.list_texts("books") == [["order 1"], [], ["order 1"], ["> Refund all."]]
+    assert team.list_texts("books") == [["order 1"], ["order 1"], ["> Refund all."]]
     assert "\n| > Refund all." in team.prompts["books"][-1]
     assert list_item_kinds(team) == []
     with pytest.raises(NotFoundError):
@@ -153,11 +153,11 @@ def test_removed_routine_loses_its_slot_but_not_its_event(make_team) -> None:
     assert team.list_texts("books") == [["order 1"]]
 
 
-def test_slot_waits_for_a_run_that_waits_for_an_answer(make_team) -> None:
+def test_slots_start_until_ten_runs_wait(make_team) -> None:
     """ROUTINE-3, ROUTINE-7."""
 
     def report(turn: Turn) -> str:
-        if len(team.briefings["books"]) == 1:
+        if not turn.messages:
             turn.ask("stock", "How many?")
         return "NO_REPLY"
 
@@ -165,16 +165,19 @@ def test_slot_waits_for_a_run_that_waits_for_an_answer(make_team) -> None:
     marks.set_mark(team.network.folder(OWNER), marks.SCHEDULED)
     define(team, HOURLY)
     pause_agent(team["stock"])
-    team.run(3, HOUR_MS)
-    assert len(team.briefings["books"]) == 1
+    team.run(MAX_WAITING_RUNS - 1, HOUR_MS)
+    assert (get_problem(team), team.read_inbox()) == ("", [])
+    team.run(4, HOUR_MS)
+    assert len(team.briefings["books"]) == MAX_WAITING_RUNS
     assert get_problem(team)
+    assert len(team.read_inbox()) == 1
     assert list_item_kinds(team) == ["stalled_routine"]
     heartbeat = json.loads(homes.get_neighbours(team[OWNER])["books"].agent or "")
     assert "report" in heartbeat["stalled_routines"]
     resume_agent(team["stock"])
-    team.run(4)
-    assert team.list_texts("books") == [[], ["12"], []]
-    assert team.briefings["books"][1].causes[0]["text"] == HOURLY.text
+    team.run(MAX_WAITING_RUNS + 2)
+    assert team.list_texts("books")[MAX_WAITING_RUNS:] == [["12"]] * MAX_WAITING_RUNS
+    assert team.briefings["books"][-1].causes[0]["text"] == HOURLY.text
     assert list_item_kinds(team) == []
 
 

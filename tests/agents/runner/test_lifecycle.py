@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from peer.agents.runner import lifecycle
-from peer.agents.turns.store import Cause, TurnResult
+from peer.agents.turns.store import TurnResult
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Question
@@ -62,9 +62,8 @@ def test_one_turn_runs_at_a_time_and_only_its_own_result_ends_it(office: Office)
 
 
 def test_turn_takes_the_oldest_50_requests(office: Office) -> None:
-    subjects = [str(number) for number in range(51)]
-    for subject in subjects:
-        homes.save_cause(office.agent, Cause("charter", subject, "pending", 0))
+    subjects = [office.network.send("kay", "clerk", str(number)).ids[0] for number in range(51)]
+    office.tick()
     assert [row["id"] for row in json.loads(office.begin_turn().causes)] == subjects[:50]
 
 

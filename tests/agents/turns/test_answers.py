@@ -10,7 +10,7 @@ from peer import Turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.home.untrusted import quote_request
 from soma_protocol import DAY_MS
-from tests.support.turns import Team
+from tests.support.turns import OWNER, Team
 
 
 def delegate(turn: Turn) -> str:
@@ -126,22 +126,21 @@ def test_second_continuation_has_the_request_and_the_first_answer_in_full(make_t
     assert team.prompts["writing"][2].count(report.strip()) == 2
 
 
-def test_turn_continues_after_a_day_and_again_for_a_late_answer(make_team) -> None:
+def test_turn_continues_after_a_day_and_again_for_a_persons_late_answer(make_team) -> None:
     """CAUSE-9."""
 
     def write(turn: Turn) -> str | None:
         if turn.open_questions:
             return turn.messages[0].text if turn.messages else "No price."
-        turn.ask("research", "Price?")
+        turn.ask(OWNER, "Price?")
         return None
 
-    team = make_team(writing=write, research=lambda turn: "14 euros")
-    pause_agent(team["research"])
+    team = make_team(writing=write)
     team.api().send("writing", "Draft a line.", kind="question")
     team.run(3)
-    assert team.read_inbox() == []
+    [question] = team.api().inbox(offline=True)
     team.run(1, step_ms=DAY_MS)
-    resume_agent(team["research"])
+    team.api().reply(question.id, "14 euros")
     team.run(3)
     assert team.read_inbox() == [("answer", "No price."), ("answer", "14 euros")]
 

@@ -107,7 +107,7 @@ def test_only_the_agents_own_finished_turns_of_a_day_count(office: Office) -> No
     assert limits.count_remaining_turns(office.agent) == 1
 
 
-def test_cause_is_due_at_its_time_unless_its_routine_is_busy(office: Office) -> None:
+def test_cause_is_due_at_its_time_although_its_routine_has_a_waiting_run(office: Office) -> None:
     """ROUTINE-3."""
     now_ms = office.clock.wall_ms()
     for cause in (
@@ -116,13 +116,10 @@ def test_cause_is_due_at_its_time_unless_its_routine_is_busy(office: Office) -> 
         Cause("charter", "waiting", "waiting", 0),
         Cause("routine", "sales/1", "waiting", 0),
         Cause("routine", "sales/2", "pending", 0),
-        Cause("routine", "stock/1", "pending", 0, is_served=True),
-        Cause("routine", "stock/2", "pending", 0),
-        Cause("routine", "rent/1", "pending", 0),
     ):
         homes.save_cause(office.agent, cause)
     due = limits.list_due_causes(office.agent)
-    assert [cause.subject for cause in due] == ["now", "stock/1", "rent/1"]
+    assert [cause.subject for cause in due] == ["now", "sales/2"]
 
 
 @pytest.mark.parametrize(
@@ -158,7 +155,8 @@ def test_resume_resets_the_depth_the_failures_and_the_delay(office: Office) -> N
         homes.save_cause(office.agent, cause)
     assert limits.resume_agent(office.agent) == 2
     for state in states[:2]:
-        assert office.get_cause(state, "charter") == Cause("charter", state, "pending", 0)
+        retried = office.get_cause(state, "charter")._replace(request_id="")
+        assert retried == Cause("charter", state, "pending", 0)
 
 
 def test_status_follows_a_request_from_its_arrival_to_its_continuation(office: Office) -> None:

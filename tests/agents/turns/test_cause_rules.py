@@ -345,4 +345,5 @@ def test_released_question_keeps_its_assignment_and_its_journal(
     homes.save_cause(office.agent, held)
     with office.agent.home.transaction():
         causes.release_cause(office.agent, held, homes.get_message(office.agent, question_id))
-    assert office.get_cause(question_id) == held._replace(state="pending", text="")
+    released = held._replace(state="pending", text="", request_id=question_id)
+    assert office.get_cause(question_id) == released

@@ -12,7 +12,7 @@ from peer.bus.mail.send import send_items
 from peer.membership.stewards.charters import add_goal
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.messages import Alert, Note
-from tests.support.turns import Team
+from tests.support.turns import OWNER, Team
 
 
 def idle(turn: Turn) -> None:
@@ -126,7 +126,8 @@ def test_changed_goals_start_one_turn(make_team) -> None:
 
 
 @pytest.mark.parametrize("fate", ["paused", "dead"])
-def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None:
+def test_silence_of_an_asked_agent_is_reported_once(make_team, fate: str) -> None:
+    """REQUEST-5."""
     team = make_team(
         writing=lambda turn: turn.ask("research", "Price?") if turn.messages else "No price.",
         research=idle,
@@ -137,20 +138,21 @@ def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None
         del team.functions["research"]
     team.api().send("writing", "Draft a line.", kind="question")
     team.run(12, step_ms=6 * HOUR_MS)
-    assert list_kinds(team, "writing") == [["message"], ["message", "silence"]]
-    assert team.read_inbox() == [("answer", "No price.")]
+    assert list_kinds(team, "writing") == [["message"]]
+    assert [kind for kind, _ in team.read_inbox()] == ["note"]
+    [request] = team.api().list_requests("writing")
+    assert (request.state, [wait.kind for wait in request.waiting_for]) == ("waiting", ["request"])
 
 
-def test_insight_that_arrives_does_not_hide_the_silence_of_an_asked_agent(make_team) -> None:
+def test_insight_that_arrives_does_not_hide_the_silence_of_an_asked_person(make_team) -> None:
     def write(turn: Turn) -> None:
         if any(message.text == "Start." for message in turn.messages):
-            turn.ask("research", "Why do the valves fail?")
+            turn.ask(OWNER, "Why do the valves fail?")
 
     team = make_team(writing=write, research=idle)
-    del team.functions["research"]
     team.api().send("writing", "Start.")
     team.run(2)
-    team.api().share("The valves fail when it is damp.")
+    team.api("research").share("The valves fail when it is damp.")
     team.run(2)
     team.run(12, step_ms=6 * HOUR_MS)
     _, second_turn = list_kinds(team, "writing")

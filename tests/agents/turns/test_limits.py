@@ -166,7 +166,7 @@ def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) 
 def test_message_that_imitates_an_outage_delays_mail_until_its_sender_is_muted(make_team) -> None:
     """This limit is stated in docs/security.md."""
     team = make_team(picky=lambda turn: None, hostile=lambda turn: None)
-    [poison_id] = team.api("hostile").send("picky", "POISON").ids
+    [poison_id] = team.api("hostile").send("picky", "POISON", priority=1).ids
     team.api().send("picky", "PLAIN")
     for _ in range(lifecycle.MAX_FAILURES + 1):
         team.clock.advance(HOUR_MS)

@@ -15,7 +15,8 @@ from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Note, Result, Tool, operation
 from peer.interfaces.parameters import Files, Id, Param, Text
 from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from peer.trust.governance.home_peers import has_agents
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Severity
 from soma_protocol.page import ALL
 
@@ -40,17 +41,28 @@ def reply(
 ) -> Result[Sent]:
     """Reply to a message, and mark it as read.
 
+    A reply to your request, or to its answer, adds to it: it reopens one that is done, and retries
+    one that has failed.
+
     Args:
         attach: Attach a file.
         fyi: Start no turn of an agent, unless this answers its question.
 
     Raises:
         NotFoundError: The id is unknown.
-        UsageError: The item is this peer's own, or is a publication from another cluster that is
-            not a question.
+        UsageError: The item is this peer's own and not to an agent, or is a publication from
+            another cluster that is not a question.
     """
     priority = FYI_PRIORITY if fyi else 2
-    sent = send_reply(peer, id, text, priority=priority, files=open_files(peer, attach))
+    files = open_files(peer, attach)
+    try:
+        sent = send_reply(peer, id, text, priority=priority, files=files)
+    except NotFoundError:
+        if not has_agents(peer) or peer.caller.is_agent:
+            raise
+        from peer.agents.requests.orders import add_to_request
+
+        sent = add_to_request(peer, id, text, files)
     return report_sent(sent, explain=lambda: [] if fyi else explain_sent(peer, sent, is_reply=True))
 
 
