@@ -212,13 +212,18 @@ class _View:
         return [message for message in messages if message.has_content and not message.auto]
 
     def find_unstored(self, prefix: str) -> list[RequestSummary]:
-        """Return the viewer's own message to an agent as a request, if its id has a prefix."""
-        viewer = self._viewer
-        message = find_message(viewer, prefix)
-        if message is None or not message.is_local or message.kind not in ("question", "note"):
-            return []
-        is_to_agent = get_authorization(viewer).get_host(viewer.short_name(message.audience))
-        return [self._describe_message(viewer, message)] if is_to_agent else []
+        """Return the visible message to an agent whose id has a prefix, as a request."""
+
+        def find(sender: LocalPeer) -> list[RequestSummary]:
+            message = find_message(sender, prefix)
+            if message is None or not message.is_local or message.kind not in ("question", "note"):
+                return []
+            name = sender.short_name(message.audience)
+            is_request = not message.auto and get_authorization(self._viewer).get_host(name)
+            return [self._describe_message(sender, message)] if is_request else []
+
+        others = (self._records.read(name, find) for name in self._names if not self._is_agent)
+        return find(self._viewer) or next(filter(None, others), [])
 
     def _describe_message(self, sender: LocalPeer, message: StoredMessage) -> RequestSummary:
         """Return a request of which only its sender's records are here."""
