@@ -235,6 +235,9 @@ class Teammate(TypedRow):
         work: Its current work, or "".
         reputation: From 0 to 1.
         record: Its main topics.
+        open_requests: The titles of those of its open requests that the reader may see.
+        similar_requests: Those titles that resemble the request of the reader's turn.
+        omitted_requests: The number of further titles that did not fit.
     """
 
     name: str
@@ -244,6 +247,9 @@ class Teammate(TypedRow):
     work: str
     reputation: float
     record: Sequence[TopicRecord]
+    open_requests: Sequence[str]
+    similar_requests: Sequence[str]
+    omitted_requests: int
 
 
 class TurnInsight(TypedRow):

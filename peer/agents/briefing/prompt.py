@@ -386,7 +386,13 @@ def _format_teammate(row: Teammate) -> str:
         f"Record: {', '.join(map(_format_record, row.record))}" if row.record else "",
     ]
     text = ". ".join(filter(None, details))
-    return quote_untrusted(f"{row.name} ({description}){text and ': '}{text}")
+    lines = [f"{row.name} ({description}){text and ': '}{text}"]
+    lines += [f"  Open request: {title}" for title in row.open_requests]
+    lines += [f"  ({row.omitted_requests} more are not shown)"] if row.omitted_requests else []
+    quote = quote_untrusted("\n".join(lines))
+    if row.similar_requests:
+        quote += "\nIts first request resembles yours. If it is the same work, agree who does it."
+    return quote
 
 
 def _format_insights(briefing: TurnBriefing) -> Iterator[str]:

@@ -1,7 +1,7 @@
 """Describe an agent's teammates, so that it can delegate work and notice overlap.
 
 A row is built from a teammate's heartbeat and from the items that the agent has received, so it
-needs no effort of the teammate, and holds no text of a message to another peer (TEAM-1).
+needs no effort of the teammate. Only the titles of `team_requests` quote a message to another peer.
 """
 
 from __future__ import annotations
@@ -10,13 +10,17 @@ import json
 from collections import Counter, defaultdict
 
 from peer.agents.briefing.models import Teammate, TopicRecord
+from peer.agents.briefing.team_requests import TeamRequest, load_team_requests
+from peer.agents.turns.causes import get_text
 from peer.agents.turns.hooks import TurnHooks
+from peer.agents.turns.store import Request, TurnStore
+from peer.bus.mail.sender import find_message
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import one_line
+from peer.home.text import Row, one_line
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.team_work import AnnouncedWork
+from peer.knowledge.insights.team_work import MAX_OVERLAPS, AnnouncedWork, measure_overlap
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
@@ -28,14 +32,20 @@ from soma_protocol.relay import LOCAL_TOPIC, OFFER_TOPIC
 
 MAX_TEAMMATES = 20
 MAX_TOPICS = 3
+MAX_TITLES = 5  # For each teammate.
 NO_TOPIC = "general"
 _LINE_CHARS = 120
 _SCANNED_ITEMS = 200
 _COUNTS = ("insights", "answers", "helped", "wrong")
 
 
-def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
-    """Return the rows of `TurnBriefing.team`, the agents first, and the number left out."""
+def list_team(peer: LocalPeer, request_id: str) -> tuple[list[Teammate], int]:
+    """Return the rows of `TurnBriefing.team`, the agents first, and the number left out.
+
+    Args:
+        peer: The agent.
+        request_id: The request that its turn serves, with which the teammates' are compared.
+    """
     neighbours = peer.home.neighbours.all()
     authorization = get_authorization(peer)
     bridges = {
@@ -51,8 +61,10 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
     names.sort(key=lambda name: not (name in neighbours and neighbours[name].agent))
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), peer)
     scorer = ReputationScorer(peer.home, peer.address)
-    titles = {work.id: work.text for work in list_team_work(peer)}
+    titles = {work.id: work.text for work in _list_team_work(peer)}
     contributions = _list_contributions(peer, beliefs, names[:MAX_TEAMMATES])
+    own = peer.home[TurnStore].find_request(request_id)
+    requests = load_team_requests(peer, names[:MAX_TEAMMATES])
     rows = []
     for name in names[:MAX_TEAMMATES]:
         address = peer.full_address(name)
@@ -73,13 +85,32 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
                 work="; ".join(one_line(text, _LINE_CHARS) for text in work if text),
                 reputation=round(scorer.get_reputation(address).expectation, 2),
                 record=_build_record(peer, contributions[name], scorer, address),
+                **_describe_requests(peer, own, requests.get(name, [])),
             )
         )
     return rows, len(names) - len(rows)
 
 
-def list_team_work(peer: LocalPeer) -> list[AnnouncedWork]:
-    """Return the work that trusted peers have announced in any way."""
+def _describe_requests(peer: LocalPeer, own: Request | None, requests: list[TeamRequest]) -> Row:
+    """Return the fields of a `Teammate` about its requests. The similar ones come first."""
+    message = find_message(peer, own.id) if own and own.requester and requests else None
+    text = get_text(message) if message else ""
+    # Delegated work resembles its origin by design.
+    similar = [
+        each
+        for each in requests
+        if own and own.parent_id != each.request.id != own.id != each.request.parent_id
+        if not each.request.routine and measure_overlap(text, each.title)
+    ][:MAX_OVERLAPS]
+    shown = [*similar, *(each for each in requests if each not in similar)][:MAX_TITLES]
+    return {
+        "open_requests": [one_line(each.title, _LINE_CHARS) for each in shown],
+        "similar_requests": [one_line(each.title, _LINE_CHARS) for each in similar],
+        "omitted_requests": len(requests) - len(shown),
+    }
+
+
+def _list_team_work(peer: LocalPeer) -> list[AnnouncedWork]:
     return [work for hooks in list_hooks(TurnHooks) for work in hooks.list_team_work(peer)]
 
 

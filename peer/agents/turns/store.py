@@ -213,6 +213,12 @@ class TurnStore(Store):
         rows = self._db.read_batched(f"{_SELECT_REQUEST} WHERE id IN (:batch)", ids)
         return {row[0]: Request(*row) for row in rows}
 
+    def list_open_requests(self, limit: int) -> list[Request]:
+        """Return up to `limit` requests that are open or have failed, newest first."""
+        where = f"id IN ({OPEN_REQUEST_IDS}) AND NOT cancelled_at"
+        sql = f"{_SELECT_REQUEST} WHERE {where} ORDER BY +added_at DESC LIMIT ?"
+        return [Request(*row) for row in self._db.read(sql, limit)]
+
     def list_request_causes(self, request_id: str) -> list[Cause]:
         """Return the inputs and outcomes of a request in any state, oldest first."""
         rows = self._db.read(f"{_SELECT_CAUSE} WHERE request_id = ? ORDER BY row_id", request_id)

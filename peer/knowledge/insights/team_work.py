@@ -34,10 +34,10 @@ _GENERIC_TEXT = (
 
 @record(kw_only=True)
 class AnnouncedWork:
-    """Another peer's open request or task. `text` is untrusted.
+    """A task that another peer has announced in its heartbeat. `text` is untrusted.
 
     Attributes:
-        id: The id of the request or task.
+        id: The id of the task.
         peer: The short name of the peer that has it.
         submitter: The full address of the peer that asked for the work, according to `peer`.
         text: The first line of its description.

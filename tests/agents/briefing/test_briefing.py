@@ -27,6 +27,9 @@ def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
         "work": "",
         "reputation": 0.5,
         "record": [{"topic": "backups", "insights": 1, "answers": 0, "helped": 0, "wrong": 0}],
+        "open_requests": [],
+        "similar_requests": [],
+        "omitted_requests": 0,
     }
     assert [len(entry.insights) for entry in (first, second, third)] == [1, 0, 1]
     assert decode_briefing(third.encode()).messages[0].text == third.messages[0].text

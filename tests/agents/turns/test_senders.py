@@ -178,7 +178,7 @@ def test_briefing_and_tools_show_nothing_of_an_unaccepted_agent(make_team, accep
     go(team)
     team.api().send("ops", "go")
     team.run(2)
-    assert found == [bool(accept_from)] * 6
+    assert found == [bool(accept_from)] * 5
     assert has_read(team) == bool(accept_from)
 
 
