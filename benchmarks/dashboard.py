@@ -23,11 +23,18 @@ TARGETS = (f"after a year, a page takes at most {MAX_RATIO} times as long as aft
 _ID = "substr({}, 4) || printf('%03d', :copy)"
 _NUMBER = "{} - 10000 * :copy"
 _TIME = f"{{}} - {REAL_TURNS * HOUR_MS} * :copy"
-# The first column of each table is its key.
+# The copies have negative row ids.
 _CHANGES = {
     "item": {"row_id": _NUMBER, "id": _ID, "thread": _ID, "stored_at": _TIME},
-    "turn": {"id": _NUMBER, "journal_id": _NUMBER, "started_at": _TIME, "ended_at": _TIME},
-    "turn_cause": {"row_id": _NUMBER, "journal_id": _NUMBER, "subject": _ID},
+    "request": {"rowid": _NUMBER, "id": _ID, "added_at": _TIME},
+    "turn": {
+        "id": _NUMBER,
+        "journal_id": _NUMBER,
+        "started_at": _TIME,
+        "ended_at": _TIME,
+        "request_id": _ID,
+    },
+    "turn_cause": {"row_id": _NUMBER, "journal_id": _NUMBER, "subject": _ID, "request_id": _ID},
     "journal_entry": {"id": _NUMBER, "journal_id": _NUMBER, "result": _ID},
 }
 
@@ -36,9 +43,11 @@ def _add_history(path: str) -> None:
     with closing(sqlite3.connect(path)) as database, database:
         for table, changes in _CHANGES.items():
             columns = [row[1] for row in database.execute(f"PRAGMA table_info({table})")]
+            columns = [*dict.fromkeys([*columns, *changes])]
             values = ", ".join(changes.get(name, "{}").format(name) for name in columns)
             database.executemany(
-                f"INSERT INTO {table} SELECT {values} FROM {table} WHERE {columns[0]} > 0",
+                f"INSERT INTO {table} ({', '.join(columns)})"
+                f" SELECT {values} FROM {table} WHERE rowid > 0",
                 [{"copy": number + 1} for number in range(COPIES)],
             )
 
@@ -59,7 +68,16 @@ def run(rounds: int) -> None:
         for number in range(REAL_TURNS):
             shop.ask(f"Has order {number} left?")
         shop.server("inbox", "--mark-read")
-        paths = ("/", "/requests", "/requests/clerk.1", "/agents/clerk", "/messages")
+        request_id = shop.server("request", "list", "--all", "--json").json[0]["id"]
+        request_path = f"/requests/{request_id[:8]}"
+        paths = (
+            "/",
+            "/requests",
+            "/requests?view=goals",
+            request_path,
+            "/agents/clerk",
+            "/messages",
+        )
         before = {path: _measure_ms(web, path, rounds) for path in paths}
         for peer in (shop.host, shop.agent):
             _add_history(peer.home.db.path)

@@ -29,8 +29,6 @@ from peer.agents.snapshots.changes import (
     find_snapshot_error,
     load_changes,
 )
-from peer.agents.turns.causes import describe_cause
-from peer.agents.turns.states import UNFINISHED_INPUT_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.omissions import list_omissions
 from peer.bus.delivery.spending import list_remote_usage
@@ -121,6 +119,7 @@ class TurnSummary(JsonModel):
     """A turn as `peer agent log` shows it.
 
     Attributes:
+        request: The id of the request that it has served.
         causes: Each with `kind`, `id` and `text`.
         outcome: `done`, `failed` or `running`.
         engine: The engine and model, or "" for a command or function.
@@ -137,6 +136,7 @@ class TurnSummary(JsonModel):
     id: int
     started_at: str
     ended_at: str | None
+    request: str
     causes: Sequence[Row]
     outcome: str
     summary: str
@@ -311,7 +311,7 @@ def _list_connection_problems(agent: LocalPeer) -> list[str]:
 
 
 def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
-    """Return a local agent's configuration, grants, routines, waiting work and omissions."""
+    """Return a local agent's configuration, grants, routines and omissions."""
     from peer.agents.definition.engine_keys import list_folder_omissions
     from peer.agents.turns import senders  # `peer status` imports this module.
 
@@ -333,7 +333,6 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
         "grants": [*describe_grants(host, config, config), *list_approved_grants(agent)],
         "risks": list(list_risks(config)),
         "routines": list_routines(agent),
-        "waiting": list_waiting_work(agent),
         "omissions": omissions,
     }
 
@@ -403,22 +402,6 @@ def read_turn_messages(agent: LocalPeer, turn_id: int) -> tuple[TurnSummary, lis
     return summary, Mailbox(agent.home, agent.identity).to_messages(stored)
 
 
-def list_waiting_work(agent: LocalPeer) -> list[Row]:
-    """Return a local agent's unfinished requests, with `kind`, `id`, `text`, `state` and `since`.
-
-    The state is `running`, or that of `peer.agents.turns.store.CauseState`.
-    """
-    running = agent.home[TurnStore].get_running_turn()
-    return [
-        describe_cause(agent, cause)
-        | {
-            "state": "running" if running and cause.turn_id == running.id else cause.state,
-            "since": format_timestamp(cause.added_at),
-        }
-        for cause in agent.home[TurnStore].list_causes(*UNFINISHED_INPUT_STATES)
-    ]
-
-
 def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
     entries = agent.home[JournalStore].list_entries(turn.journal_id)
     own_entries = [entry for entry in entries if turn.id in (entry.turn_id, entry.last_turn_id)]
@@ -427,6 +410,7 @@ def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
         id=turn.id,
         started_at=format_timestamp(turn.started_at),
         ended_at=None if turn.ended_at is None else format_timestamp(turn.ended_at),
+        request=turn.request_id,
         causes=json.loads(turn.causes),
         outcome=turn.outcome,
         summary=turn.summary,

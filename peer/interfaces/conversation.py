@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from peer.agents.replication.receive import refresh_copies
+from peer.agents.requests.store import RequestStore
 from peer.agents.runner.control import apply_control
 from peer.agents.status import AgentSummary, list_agents, open_agent_records, open_local_agents
 from peer.agents.turns.outcomes import SILENCE
@@ -138,7 +139,7 @@ def send_to_agent(
         name: The agent's name.
         text: The message.
         attachments: Its files.
-        reply_to: The start of the id of the message to reply to, whose request it then joins.
+        reply_to: The start of the id of a request, or of one of its messages. The text joins it.
         may_answer: False leaves an open question open, as for a text that someone else wrote.
         in_transaction: Called in the transaction that stores the message.
 
@@ -150,7 +151,8 @@ def send_to_agent(
     text = validate_text(text)
     if get_authorization(host).get_host(name) != host.name:
         refresh_copies(host)
-    parent = _find_named_parent(host, name, reply_to) if reply_to else _choose_parent(host, name)
+    named = _find_named_parent(host, name, reply_to) if reply_to else _choose_parent(host, name)
+    parent, request_id = (None, named) if isinstance(named, str) else (named, None)
     is_answer = parent is not None and _awaits_answer(host, name, parent)
     if is_answer and not may_answer:
         parent, is_answer = None, False
@@ -166,8 +168,8 @@ def send_to_agent(
         host,
         [name],
         [body],
-        re=parent.id if parent and (reply_to or is_answer) else None,  # REQUEST-3.
-        thread=parent.thread if parent else None,
+        re=parent.id if parent and (reply_to or is_answer) else request_id,  # REQUEST-3.
+        thread=parent.thread if parent else request_id,
         files=attachments,
         in_transaction=commit,
     )
@@ -199,11 +201,15 @@ def _choose_parent(host: LocalPeer, name: str) -> Message | None:
     return find_open_question(host, name, messages) or (None if is_over else last)
 
 
-def _find_named_parent(host: LocalPeer, name: str, prefix: str) -> Message:
+def _find_named_parent(host: LocalPeer, name: str, prefix: str) -> Message | str:
+    """Return a message, or else the id of a request that has none, such as a routine's run."""
     with open_agent_records(host, name) as agent:
         for peer in filter(None, (host, agent)):
             if stored := find_message(peer, prefix):
                 return Mailbox(peer.home, peer.identity).to_message(stored)
+        ids = agent.home[RequestStore].list_request_ids(prefix) if agent else []
+    if len(ids) == 1:
+        return ids[0]
     raise NotFoundError(
         f"message {one_line(prefix, 26)} of {name} has not reached {host.name}, or was erased",
         "try again in a minute, or write without replying to it",

@@ -84,8 +84,14 @@ def test_local_agent_exchanges_files_asks_back_and_proposes(laptop: Account) -> 
         terminal.submit("Order.")
         terminal.wait_for_text('answers "Which wood?"')
         assert (laptop.base / "total.txt").read_text() == "Add these:\n/exit\noak\n14 euros"
+        terminal.submit("/requests")
+        terminal.wait_for_text("for the answer of kay")
+        [order] = laptop("request", "list", "--json").json
         terminal.submit("Birch.")
         terminal.wait_for_text("Got the answer Birch.")
+        terminal.submit(f"/reply {order['id'][:8]} Two.")
+        terminal.wait_for_text("Got the question Two.")
+        assert laptop("agent", "log", "clerk", "--json").json[-1]["request"] == order["id"]
 
         terminal.submit("Learn.")
         outdated = read_code(terminal)

@@ -23,7 +23,8 @@ class Span(JsonModel):
         title: A short heading, such as `you → clerk`.
         text: The message, the call, or the turn's summary if no message repeats it.
         result: The result of an action, or the error of a turn.
-        state: `done`, `running`, `waiting`, `needs you`, `failed` or `cancelled`.
+        state: A request's state, which other steps use too, or else `needs you` or `unknown`.
+        request: The id of a request outside the tree that a message has started or joined, or "".
         remarks: Short facts, such as `approved` or `repeats turn 3`.
         start_ms: The Unix time by the actor's clock, or None if none is recorded.
         end_ms: The end of a turn or of the wait for a call. For a message or a routine, the end of
@@ -42,6 +43,7 @@ class Span(JsonModel):
     text: str = ""
     result: str = ""
     state: str = "done"
+    request: str = ""
     remarks: tuple[str, ...] = ()
     start_ms: int | None = None
     end_ms: int | None = None
@@ -65,11 +67,12 @@ class Span(JsonModel):
 
 @record
 class RequestTrace(JsonModel):
-    """A request with all that it has led to. Each turn is counted in exactly one request.
+    """A request with its turns and its descendants.
 
     Attributes:
-        id: The id of its first message, or `AGENT.TURN` if a routine or another event began it.
-        state: As in `Span`, or `unknown` if the work on it is not visible.
+        id: The request's id.
+        state: The request's state, or `unknown` if this machine has no records of it.
+        parent: The id of the request for which it was started, or None.
         agents: The agents that have taken turns, in the order of the tree.
         cost: Of its turns and tasks, in dollars.
         is_complete: Whether no span has a gap. Otherwise the totals may be too low.
@@ -77,6 +80,7 @@ class RequestTrace(JsonModel):
 
     id: str
     state: str
+    parent: str | None
     agents: tuple[str, ...]
     duration_ms: int
     turn_count: int

@@ -6,7 +6,6 @@ while it is open, and a malformed copy counts as missing.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import NamedTuple, TypeVar
@@ -28,7 +27,8 @@ from peer.agents.snapshots.changes import load_changes
 from peer.agents.status import open_agent_records
 from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.store import CANCELLED, LINKED, Cause, TurnRecord, TurnStore
+from peer.agents.turns.states import derive_state
+from peer.agents.turns.store import CANCELLED, LINKED, Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.home.extension_points import list_hooks
@@ -40,7 +40,7 @@ from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, NotFoundError, RuleError
 from soma_protocol.records import replace
 
-MAX_JOURNAL_TURNS = 100
+MAX_TURNS = 100  # Of one request.
 _MAX_OPEN_AGENTS = 32  # Each takes three of the 256 files that macOS lets a process open.
 _MAX_TIME_MS = 1 << 45
 _CALL_STATES = {
@@ -53,6 +53,11 @@ _CALL_STATES = {
     "denied": ("cancelled", "denied"),
     "withdrawn": ("cancelled", "withdrawn"),
 }
+_INPUT_REMARKS = {
+    "held": "stopped as a possible loop",
+    "unaccepted": "its sender is not accepted",
+    "failed": "set aside",
+}
 _T = TypeVar("_T")
 
 
@@ -64,17 +69,23 @@ class Mail(NamedTuple):
     state: str
 
 
-class Journal(NamedTuple):
-    """The turns that serve the same requests.
+class Work(NamedTuple):
+    """One agent's records of a request.
 
     Attributes:
-        origin: Its first cause. If that is an item, the span has the kind `message` and only an id.
-        requests: Its causes, apart from outcomes.
+        agent: The agent's name.
+        request: The request.
+        state: Its state.
+        remarks: Short facts about that state.
+        inputs: Their spans, oldest first. That of a message has only an id.
         turns: Their spans, in which each message has only an id, and a remark if it was received.
     """
 
-    origin: Span
-    requests: Sequence[Cause]
+    agent: str
+    request: Request
+    state: str
+    remarks: tuple[str, ...]
+    inputs: Sequence[Span]
     turns: Sequence[Span]
 
 
@@ -103,7 +114,6 @@ class TeamRecords:
         self._peers: dict[str, LocalPeer | None] = {}
         self._unreadable: set[str] = set()
         self._mail: dict[str, Mail | None] = {}
-        self._journals: dict[tuple[str, int], Journal | None] = {}
 
     def close(self) -> None:
         """Close the agents' databases."""
@@ -144,23 +154,9 @@ class TeamRecords:
             self._mail[prefix] = next(filter(None, results), None)
         return self._mail[prefix]
 
-    def find_cause(self, agent: str, item_id: str, kind: str) -> Cause | None:
-        """Return the cause that an item of some kind is for an agent, or None."""
-
-        def find(peer: LocalPeer) -> Cause | None:
-            store = peer.home[TurnStore]
-            causes = (store.find_cause(each, item_id) for each in ("message", LINKED, kind))
-            return next(filter(None, causes), None)
-
-        return self.read(agent, find)
-
-    def find_journal(self, agent: str, journal_id: int) -> Journal | None:
-        """Return one of an agent's journals, or None if this machine has none of its turns."""
-        if (agent, journal_id) not in self._journals:
-            self._journals[agent, journal_id] = self.read(
-                agent, lambda peer: _load_journal(self.host, peer, journal_id)
-            )
-        return self._journals[agent, journal_id]
+    def find_work(self, agent: str, request_id: str) -> Work | None:
+        """Return an agent's records of a request, or None if this machine has none."""
+        return self.read(agent, lambda peer: _load_work(self.host, peer, request_id))
 
     def explain_absence(self, agent: str) -> str:
         """Return why an agent's latest turns may be missing here, or "" if none can be."""
@@ -194,44 +190,64 @@ def _load_mail(peer: LocalPeer, prefix: str) -> Mail | None:
     return Mail(message, _to_time(canonical.decode(stored.data)["at"]), stored.state)
 
 
-def _load_journal(host: LocalPeer, agent: LocalPeer, journal_id: int) -> Journal | None:
+def _load_work(host: LocalPeer, agent: LocalPeer, request_id: str) -> Work | None:
     store = agent.home[TurnStore]
-    turns = store.list_journal_turns(journal_id)
-    if not turns:
+    request = store.load_requests([request_id]).get(request_id)
+    if request is None:
         return None
-    if turns[-1].outcome == "running" and turns[-1] == launcher.find_dead_turn(agent):
+    turns = store.list_request_turns(request_id)
+    if turns and turns[-1].outcome == "running" and turns[-1] == launcher.find_dead_turn(agent):
         turns[-1] = turns[-1]._replace(outcome="failed", error=launcher.KILLED)
-    requests = [cause for cause in store.list_journal_causes(journal_id) if not cause.parent_turn]
-    calls = {call.entry_id: call for call in agent.home[CallStore].list_in_journal(journal_id)}
-    actions: dict[int, list[Span]] = {}
-    for entry in agent.home[JournalStore].list_entries(journal_id, with_reads=True):
-        spans = actions.setdefault(entry.turn_id, [])
-        if entry.kind in (ITEM, NOTICE):
-            spans += (_refer_to(agent, item_id) for item_id in str(entry.result or "").split())
-        elif entry.kind == STEERING:
-            spans.append(
-                replace(_refer_to(agent, str(entry.digest)), remarks=("steered the turn",))
-            )
-        elif call := calls.get(entry.id):
-            spans.append(_describe_call(agent, entry, call, turns))
-        else:
-            spans.append(_describe_action(host, agent, entry))
-    spans = [
-        _describe_turn(agent, turn, previous, actions.get(turn.id, ()))
-        for previous, turn in [*zip([None, *turns], turns, strict=False)][-MAX_JOURNAL_TURNS:]
-    ]
-    origin = _describe_origin(agent, turns[0], requests)
-    placed_ids = {origin.id, *(span.id for group in actions.values() for span in group)}
-    joined = [
-        replace(_refer_to(agent, str(cause.subject)), remarks=("read in the same turn",))
-        for cause in requests
-        if is_item_cause(cause.kind) and cause.subject not in placed_ids
-    ]
-    spans[0] = replace(spans[0], children=(*joined, *spans[0].children))
-    if spans[0].id != str(journal_id):
-        reason = "are left out" if len(spans) < len(turns) else "have been deleted"
-        spans[0] = replace(spans[0], gaps=(f"The earlier turns {reason}.", *spans[0].gaps))
-    return Journal(origin, requests, spans)
+    shown = turns[-MAX_TURNS:]
+    actions = _describe_actions(host, agent, shown)
+    spans, latest = [], {turn.journal_id: turn for turn in turns[:-MAX_TURNS]}
+    for turn in shown:
+        spans.append(_describe_turn(agent, turn, latest.get(turn.journal_id), actions[turn.id]))
+        latest[turn.journal_id] = turn
+    if len(shown) < len(turns):
+        spans[0] = replace(spans[0], gaps=("The earlier turns are left out.", *spans[0].gaps))
+    causes = store.list_request_causes(request_id)
+    inputs = [cause for cause in causes if cause.parent_turn is None]
+    is_running = bool(turns) and turns[-1].outcome == "running"
+    return Work(
+        agent.name,
+        request._replace(added_at=_to_time(request.added_at), parent_id=str(request.parent_id)),
+        derive_state(causes, is_running=is_running, has_reminder=store.has_reminder(request_id)),
+        tuple(dict.fromkeys(_list_input_remarks(store, inputs))),
+        [_describe_input(agent, cause) for cause in inputs],
+        spans,
+    )
+
+
+def _list_input_remarks(store: TurnStore, inputs: Sequence[Cause]) -> Iterator[str]:
+    for cause in inputs:
+        if cause.state in _INPUT_REMARKS:
+            yield _INPUT_REMARKS[cause.state]
+        for turn in store.list_journal_turns(cause.journal_id or 0):
+            if turn.request_id != cause.request_id:
+                yield f"its batch also has turns in request {turn.request_id[:8]}"
+
+
+def _describe_actions(
+    host: LocalPeer, agent: LocalPeer, turns: Sequence[TurnRecord]
+) -> dict[int, list[Span]]:
+    """Return the spans of the entries that some turns have added to their journals, by turn."""
+    actions: dict[int, list[Span]] = {turn.id: [] for turn in turns}
+    for journal_id in {turn.journal_id for turn in turns}:
+        calls = {call.entry_id: call for call in agent.home[CallStore].list_in_journal(journal_id)}
+        for entry in agent.home[JournalStore].list_entries(journal_id, with_reads=True):
+            if (spans := actions.get(entry.turn_id)) is None:
+                continue
+            if entry.kind in (ITEM, NOTICE):
+                spans += (_refer_to(agent, item_id) for item_id in str(entry.result or "").split())
+            elif entry.kind == STEERING:
+                span = _refer_to(agent, str(entry.digest))
+                spans.append(replace(span, remarks=("steered the turn",)))
+            elif call := calls.get(entry.id):
+                spans.append(_describe_call(agent, entry, call, turns))
+            else:
+                spans.append(_describe_action(host, agent, entry))
+    return actions
 
 
 def _refer_to(agent: LocalPeer, item_id: str) -> Span:
@@ -240,18 +256,16 @@ def _refer_to(agent: LocalPeer, item_id: str) -> Span:
     return Span(kind="message", id=item_id, actor=agent.name, title="message")
 
 
-def _describe_origin(agent: LocalPeer, turn: TurnRecord, requests: Sequence[Cause]) -> Span:
-    first = next(iter(json.loads(turn.causes)), {"kind": "event", "id": "", "text": ""})
-    kind, subject = str(first["kind"]), str(first["id"])
+def _describe_input(agent: LocalPeer, cause: Cause) -> Span:
+    kind = str(cause.kind)
     if is_item_cause(kind) or kind == LINKED:
-        return _refer_to(agent, subject)
-    text = next((cause.text for cause in requests if cause.subject == subject), first["text"])
+        return _refer_to(agent, str(cause.subject))
     return Span(
         kind=kind,
         actor=agent.name,
-        title=f"{kind} {first.get('routine', '')}".strip() + f" → {agent.name}",
-        text=str(text),
-        start_ms=_to_time(turn.started_at),
+        title=f"{kind} {cause.routine}".strip() + f" → {agent.name}",
+        text=str(cause.text),
+        start_ms=_to_time(cause.added_at),
     )
 
 

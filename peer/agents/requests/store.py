@@ -1,25 +1,42 @@
-"""The queries that link messages and turns. Those for recent requests read no old rows."""
+"""The queries that link messages and requests."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 from peer.agents.turns.causes import MESSAGE_KINDS
+from peer.agents.turns.store import LINKED
 from peer.home.storage.database import Store, make_placeholders
 from peer.home.storage.mail.messages import IN_INBOX_SQL
 
-_SENDING = "SELECT journal_id FROM journal_entry WHERE kind IN ('item', 'notice')"
-
 
 class RequestStore(Store):
-    """Read access to the database of an agent, a copy or a host. Times are Unix milliseconds."""
+    """Read access to the database of an agent, a copy or a host."""
 
-    def find_sending_journal(self, item_id: str) -> int | None:
-        """Return the journal whose turn has sent an item, or None."""
-        row = self._db.read_one(f"{_SENDING} AND result = ?", item_id) or self._db.read_one(
-            f"{_SENDING} AND instr(result, ' ') AND instr(result, ?)", item_id
+    def list_request_ids(self, prefix: str) -> list[str]:
+        """Return up to two ids of requests that have a prefix."""
+        sql = "SELECT id FROM request WHERE id BETWEEN ? AND ? LIMIT 2"
+        return [str(row[0]) for row in self._db.read(sql, prefix, f"{prefix}\uffff")]
+
+    def find_receiving_request(self, item_id: str, kind: str) -> str:
+        """Return the id of the request that has an item of some kind as a cause, or ""."""
+        row = self._db.read_one(
+            "SELECT request_id FROM turn_cause WHERE kind IN ('message', ?, ?) AND subject = ?",
+            LINKED,
+            kind,
+            item_id,
         )
-        return int(row[0]) if row else None
+        return str(row[0]) if row else ""
+
+    def list_child_ids(self, parent_id: str, requester: str) -> list[str]:
+        """Return the requests that an agent, given by its address, has made for one of its own."""
+        rows = self._db.read(
+            "SELECT id FROM request WHERE parent_id = ? AND parent_id <> '' AND requester = ?"
+            " ORDER BY added_at",
+            parent_id,
+            requester,
+        )
+        return [str(row[0]) for row in rows]
 
     def list_reply_ids(self, item_id: str, thread: str) -> list[str]:
         """Return the later messages of a thread that reply to a stored item, oldest first."""
@@ -39,29 +56,3 @@ class RequestStore(Store):
             f" AND author IN ({make_placeholders(authors)})",
             *authors,
         )
-
-    def list_turn_starts(self, until_ms: int, limit: int) -> list[tuple[int, int]]:
-        """Return the start and the journal of the latest turns up to a time, newest first."""
-        rows = self._db.read(
-            "SELECT started_at, journal_id FROM turn WHERE started_at <= ?"
-            " ORDER BY started_at DESC LIMIT ?",
-            until_ms,
-            limit,
-        )
-        return [(int(at), int(journal_id)) for at, journal_id in rows]
-
-    def list_mail(
-        self, addresses: Sequence[str], until_ms: int, limit: int
-    ) -> list[tuple[int, str]]:
-        """Return the time and id of the latest messages from or to some peers, newest first."""
-        places = make_placeholders(addresses)
-        rows = self._db.read(
-            f"SELECT stored_at, id FROM item WHERE kind IN {MESSAGE_KINDS} AND stored_at <= ?"
-            f" AND (author IN ({places}) OR audience IN ({places})) AND state <> 'cancelled'"
-            " AND NOT (auto AND audience = 'all') ORDER BY row_id DESC LIMIT ?",
-            until_ms,
-            *addresses,
-            *addresses,
-            limit,
-        )
-        return [(int(at), str(item_id)) for at, item_id in rows]

@@ -1,75 +1,47 @@
-"""Arrange messages and journals in trees, one for each request (WEB-13).
+"""Arrange a request's inputs, turns and children in a tree (WEB-13).
 
-Each has at most one parent, so all parts of a request lead to the same root, and no turn is counted
-twice. The parent of a journal is its first cause. That of a message is the first of these:
-
-1. The journal that has sent it.
-2. The message that it replies to, if it is an agent's, or an answer that starts nothing new.
-3. The journal of another request that it has joined, for example by steering a turn.
-
-Threads play no part, because a chat is one thread with many requests.
+The tree follows stored facts: each cause and turn names its request, each request its parent, and
+each reply its message. A child is shown at the question that has started it. Any other request that
+a message has started or joined is only named, so the cost of a tree is that of its request.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
-from contextlib import closing
-from typing import NamedTuple
+from contextlib import closing, suppress
 
+from peer.agents.requests.board import find_request
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
-from peer.agents.requests.records import Journal, Mail, TeamRecords
+from peer.agents.requests.records import Mail, TeamRecords, Work
 from peer.agents.requests.store import RequestStore
 from peer.agents.turns.outcomes import SILENCE
-from peer.agents.turns.store import Cause, TurnStore
+from peer.agents.turns.store import TurnStore
 from peer.bus.mail.message import Message
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Completion
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 MAX_MESSAGES = 500  # In one tree.
 MAX_DEPTH = 24  # Messages that have led to each other.
-_EVENTS_PER_REQUEST = 4
-_JOURNAL_ID = re.compile(r"(.+)\.([0-9]{1,15})")
-_CAUSE_STATES = {
-    "pending": ("waiting", ""),
-    "waiting": ("waiting", ""),
-    "held": (NEEDS_OWNER, "stopped as a possible loop"),
-    "unaccepted": (NEEDS_OWNER, "its sender is not accepted"),
-    "failed": ("failed", "set aside"),
-    "dropped": ("cancelled", ""),
-}
+# Several agents can have the same question to all. The first of their states stands for it.
+_STATE_ORDER = ("running", "failed", "queued", "waiting", "done", "cancelled")
 _UNSENT_STATES = {
     "held": ("waiting", "held for approval"),
     "dropped": ("failed", "refused"),
     "expired": ("failed", "not delivered in time"),
 }
-_Node = str | tuple[str, int]  # A message's id, or an agent's name and one of its journals.
-
-
-class RequestPage(NamedTuple):
-    """A part of the list of requests.
-
-    Attributes:
-        requests: The most recently active first.
-        older_ms: The `until_ms` of the next part, or None if this is the last.
-        unreadable: The agents of which this machine has no records.
-    """
-
-    requests: list[RequestTrace]
-    older_ms: int | None
-    unreadable: list[str]
 
 
 def trace_request(host: LocalPeer, id: str) -> RequestTrace | None:
-    """Return the request to which a message or turn belongs. Only the user may be shown it.
+    """Return the trace of a request. Only the user may be shown it.
 
     Args:
         host: The user's peer.
-        id: A message's id or a prefix of it, or `AGENT.TURN`.
+        id: The id of the request or of one of its messages, or a prefix of that.
 
     Returns:
         None if the id is unknown, or no agent has a part in it.
@@ -78,139 +50,96 @@ def trace_request(host: LocalPeer, id: str) -> RequestTrace | None:
         UsageError: The prefix is too short or ambiguous.
     """
     with closing(TeamRecords(host)) as records:
-        forest = _Forest(records)
-        if match := _JOURNAL_ID.fullmatch(id):
-            name, number = match[1], int(match[2])
-            turn = records.read(name, lambda peer: peer.home[TurnStore].find_turn(number))
-            return forest.build_trace(forest.find_root((name, turn.journal_id))) if turn else None
-        mail = records.find_mail(id)
-        trace = forest.build_trace(forest.find_root(mail.message.id)) if mail else None
-        spans = trace.root.walk() if trace else ()
-        has_agent = any(forest.is_agent(name) for span in spans for name in (span.actor, span.to))
-        return trace if has_agent else None
+        tracer = _Tracer(records)
+        request_id = tracer.find_request_id(id)
+        trace = tracer.build_trace(request_id) if request_id else None
+    with suppress(NotFoundError):
+        if trace:  # The board also knows the orders and replies that are newer than a copy.
+            state = find_request(host, trace.id).state
+            return replace(trace, state=state, root=replace(trace.root, state=state))
+    return trace
 
 
-def list_requests(
-    host: LocalPeer, limit: int, *, agent: str = "", until_ms: int = 1 << 62
-) -> RequestPage:
-    """Return the latest requests of the user's agents. Only the user may be shown them.
-
-    Args:
-        host: The user's peer.
-        limit: The largest number of requests.
-        agent: The name of an agent that must have a part in them, or "".
-        until_ms: A Unix time. Later messages and turns bring no request into the list.
-    """
-    with closing(TeamRecords(host)) as records:
-        names = [name for name in records.agents if agent in ("", name)]
-        count = limit * _EVENTS_PER_REQUEST
-        sources = list(_list_events(records, names, until_ms, count))
-        # Before this time, a source has events that were not read.
-        older_ms = max((events[-1][0] for events in sources if len(events) == count), default=None)
-        forest = _Forest(records)
-        roots: list[_Node] = []
-        events = sorted((event for each in sources for event in each), key=lambda event: -event[0])
-        for at_ms, node in events:
-            if older_ms is not None and at_ms < older_ms:
-                break
-            if (root := forest.find_root(node)) not in roots:
-                if len(roots) == limit:
-                    older_ms = at_ms
-                    break
-                roots.append(root)
-        return RequestPage(
-            list(filter(None, map(forest.build_trace, roots))),
-            None if older_ms is None else min(older_ms, until_ms - 1),
-            [name for name in names if not records.read(name, lambda peer: True)],
-        )
-
-
-def _list_events(
-    records: TeamRecords, names: Sequence[str], until_ms: int, count: int
-) -> Iterator[Sequence[tuple[int, _Node]]]:
-    """Yield lists of up to `count` messages or turns with their times, each newest first."""
-
-    def list_own(agent: LocalPeer) -> list[Sequence[tuple[int, _Node]]]:
-        store = agent.home[RequestStore]
-        starts = store.list_turn_starts(until_ms, count)
-        turns = [(at_ms, (agent.name, journal_id)) for at_ms, journal_id in starts]
-        return [turns, store.list_mail([agent.address], until_ms, count)]
-
-    if addresses := list(map(records.host.full_address, names)):
-        yield records.host.home[RequestStore].list_mail(addresses, until_ms, count)
-    for name in names:
-        yield from records.read(name, list_own) or ()
-
-
-class _Forest:
-    """The trees in a team's records."""
+class _Tracer:
+    """Builds one tree from a team's records."""
 
     def __init__(self, records: TeamRecords) -> None:
         self._records = records
         self._authorization = get_authorization(records.host)
         self._machines = {records.host.name, *list_own_machines(records.host)}
-        self._parents: dict[_Node, _Node | None] = {}
         self._shown: set[str] = set()
 
-    def is_agent(self, name: str) -> bool:
-        """Return whether a peer is the agent of any user."""
+    def _is_agent(self, name: str) -> bool:
         return bool(self._authorization.get_host(name))
 
-    def find_root(self, node: _Node) -> _Node:
-        """Return the first ancestor of a node. A forged cycle ends where it closes."""
-        seen = {node}
-        while (parent := self._find_parent(node)) is not None and parent not in seen:
-            seen.add(node := parent)
-        return node
-
-    def _find_parent(self, node: _Node) -> _Node | None:
-        if node not in self._parents:
-            parent: _Node | None = None
-            if isinstance(node, str):
-                mail = self._records.find_mail(node)
-                parent = self._find_message_parent(mail.message) if mail else None
-            elif (journal := self._records.find_journal(*node)) and journal.origin.id:
-                is_stored = self._records.find_mail(journal.origin.id, node[0])
-                parent = journal.origin.id if is_stored else None
-            self._parents[node] = parent
-        return self._parents[node]
-
-    def _find_message_parent(self, message: Message) -> _Node | None:
+    def find_request_id(self, prefix: str) -> str:
+        """Return the id of the request that has a prefix, or whose message has it, or ""."""
         records = self._records
-        journal_id = records.read(
-            message.sender, lambda peer: peer.home[RequestStore].find_sending_journal(message.id)
-        )
-        if journal_id and records.find_journal(message.sender, journal_id):
-            return message.sender, journal_id
-        cause = records.find_cause(message.to, message.id, message.kind)
-        is_answer = cause.parent_turn is not None if cause else message.kind == "answer"
-        if message.re and (is_answer or message.auto or self.is_agent(message.sender)):
-            # Any peer that knows an id can reply to it, but only its audience takes part.
-            asked = records.find_mail(message.re, message.to)
-            if asked and asked.message.to in (ALL, message.sender):
-                return asked.message.id
-        if cause and cause.journal_id and cause.parent_turn is None:
-            journal = records.find_journal(message.to, cause.journal_id)
-            if journal and journal.origin.id != message.id:
-                return message.to, cause.journal_id
-        return None
+        if mail := records.find_mail(prefix):
+            return self._find_message_request(mail.message)
+        ids: set[str] = set()
+        for name in records.agents:
+            stored = records.read(
+                name, lambda peer: peer.home[RequestStore].list_request_ids(prefix)
+            )
+            ids.update(stored or ())
+        if len(ids) > 1:
+            raise UsageError("several requests have that id", "give more of its characters")
+        return next(iter(ids), "")
 
-    def build_trace(self, node: _Node) -> RequestTrace | None:
-        """Return the tree below a root, or None if that cannot be read."""
-        self._shown.clear()
-        if isinstance(node, str):
-            root = self._build_message(node, "", 0)
+    def _find_message_request(self, message: Message) -> str:
+        """Return the id of a message's request. If none is visible, the message stands for it."""
+        sending = self._records.read(
+            message.sender, lambda peer: peer.home[TurnStore].find_sending_request(message.id)
+        )
+        receiving_id = self._find_receiving_request(message)
+        if sending and receiving_id != message.id:
+            return str(sending.id)
+        # Any peer that knows an id can reply to it, but only its audience takes part.
+        asked = self._records.find_mail(message.re, message.to) if message.re else None
+        if asked and self._is_agent(message.sender) and asked.message.to in (ALL, message.sender):
+            receiving_id = (
+                receiving_id or self._find_receiving_request(asked.message) or asked.message.id
+            )
+        has_agent = self._is_agent(message.sender) or self._is_agent(message.to)
+        return receiving_id or (message.id if has_agent else "")
+
+    def _find_receiving_request(self, message: Message) -> str:
+        def find(peer: LocalPeer) -> str:
+            return peer.home[RequestStore].find_receiving_request(message.id, message.kind)
+
+        ids = (self._records.read(name, find) for name in self._list_readers(message))
+        return next(filter(None, ids), "")
+
+    def _list_readers(self, message: Message | None) -> list[str]:
+        agents = self._records.agents
+        return [name for name in agents if message is None or message.to in (ALL, name)]
+
+    def _list_work(self, request_id: str, message: Message | None) -> list[Work]:
+        stored = (self._records.find_work(name, request_id) for name in self._list_readers(message))
+        return list(filter(None, stored))
+
+    def build_trace(self, request_id: str) -> RequestTrace | None:
+        """Return the tree of a request, or None if that cannot be read."""
+        mail = self._records.find_mail(request_id)
+        work = self._list_work(request_id, mail.message if mail else None)
+        if mail:
+            root = self._build_message(request_id, "", None, 0)
+        elif work and work[0].inputs:
+            self._shown.add(request_id)
+            first = work[0].inputs[0]
+            root = _describe_missing(first.id, first.actor) if first.id else first
+            root = self._add_work(replace(root, start_ms=work[0].request.added_at), work, 0)
         else:
-            root = self._build_event(*node)
+            return None
         if root is None:
             return None
         spans = list(root.walk())
         turns = [span for span in spans if span.kind == "turn"]
-        states = {span.state for span in spans}
-        open_states = (state for state in (NEEDS_OWNER, "running", "waiting") if state in states)
         return RequestTrace(
-            id=node if isinstance(node, str) else f"{node[0]}.{turns[0].id}",
-            state=next(open_states, root.state),
+            id=request_id,
+            state=root.state,
+            parent=(work[0].request.parent_id or None) if work else None,
             agents=tuple(dict.fromkeys(turn.actor for turn in turns)),
             duration_ms=root.duration_ms,
             turn_count=len(turns),
@@ -220,68 +149,53 @@ class _Forest:
             root=root,
         )
 
-    def _build_event(self, agent: str, journal_id: int) -> Span | None:
-        """Return the span of a routine, or of another first cause that is no stored message."""
-        journal = self._records.find_journal(agent, journal_id)
-        if journal is None:
-            return None
-        span = journal.origin
-        if span.id:
-            span = replace(_describe_missing(span.id, agent), start_ms=journal.turns[0].start_ms)
-        # The later slots of a failing routine replace the earlier ones.
-        for cause in [cause for cause in journal.requests if cause.kind == span.kind][-1:]:
-            span = self._add_state(span, agent, cause)
-        return _add_children(span, self._build_turns(agent, journal_id, journal, 0))
+    def _build_message(
+        self, item_id: str, holder: str, within: str | None, depth: int
+    ) -> Span | None:
+        """Return a message's span with all below it, or None if it is already in the tree.
 
-    def _build_turns(self, agent: str, journal_id: int, journal: Journal, depth: int) -> list[Span]:
-        def resolve(action: Span) -> Span | None:
-            if action.kind != "message":
-                return action
-            if action.remarks and self._find_parent(action.id) != (agent, journal_id):
-                return None  # The turn has also read a message of another request.
-            span = self._build_message(action.id, agent, depth + 1)
-            return replace(span, remarks=(*action.remarks, *span.remarks)) if span else None
-
-        turns = []
-        for turn in journal.turns:
-            children = tuple(filter(None, map(resolve, turn.children)))
-            is_repeated = any(span.text.startswith(turn.text.rstrip("…")) for span in children)
-            turns.append(replace(turn, text="" if is_repeated else turn.text, children=children))
-        return turns
-
-    def _build_message(self, item_id: str, holder: str, depth: int) -> Span | None:
-        mail = self._records.find_mail(item_id, holder)
-        if mail is None:
-            return _describe_missing(item_id, holder)
-        message = mail.message
-        if item_id in self._shown or message.kind == Completion.kind:
+        Args:
+            item_id: The message's id.
+            holder: The name of a peer that is likely to have it.
+            within: The id of the request among whose steps it is shown, or None for the root.
+            depth: The number of messages above it.
+        """
+        if item_id in self._shown:
             return None
         self._shown.add(item_id)
-        span = self._describe_message(mail)
+        mail = self._records.find_mail(item_id, holder)
+        if mail and mail.message.kind == Completion.kind:
+            return None
+        span = self._describe_message(mail) if mail else _describe_missing(item_id, holder)
         if depth >= MAX_DEPTH or len(self._shown) > MAX_MESSAGES:
             return _add_gap(span, "The request is too large, so any later steps are left out.")
-        if mail.state in _UNSENT_STATES:
+        if mail and mail.state in _UNSENT_STATES:
             state, remark = _UNSENT_STATES[mail.state]
             return replace(span, state=state, remarks=(remark,))
-        readers = self._records.agents if message.to == ALL else [message.to]
-        causes = {name: self._records.find_cause(name, item_id, message.kind) for name in readers}
-        for name, cause in causes.items():
-            if cause and cause.parent_turn is None:
-                span = self._add_work(span, name, cause, depth)
-        cause = causes.get(message.to)
-        is_handled = cause is not None and cause.state == "handled"
-        if not is_handled and (message.kind == "question" or self.is_agent(message.to)):
-            span = _add_children(span, list(self._build_replies(message, depth)))
-        return span if any(causes.values()) else self._add_wait(span, message)
+        work = self._list_work(item_id, mail.message if mail else None)
+        if work := [each for each in work if within in (None, each.request.parent_id)]:
+            span = self._add_work(span, work, depth)
+        if mail is None:
+            return span
+        message = mail.message
+        request_id = item_id if work else self._find_receiving_request(message)
+        if request_id and not work:
+            if request_id == within or request_id in self._shown - {item_id}:
+                return span
+            span = replace(span, request=request_id)
+        if message.kind == "question" or self._is_agent(message.to):
+            replies = self._build_replies(message, within or item_id, depth)
+            span = _add_children(span, list(replies))
+        return span if request_id else self._add_wait(span, message, is_root=within is None)
 
     def _describe_message(self, mail: Mail) -> Span:
         message = mail.message
-        sender = message.sender if self.is_agent(message.sender) else message.sender_label
+        sender = message.sender if self._is_agent(message.sender) else message.sender_label
         names = ("you" if name in self._machines else name for name in (sender, message.to))
         remarks = [] if message.kind in ("note", "question", "answer") else [message.kind]
         if message.trust in ("unknown", "compromised") and "@" not in message.sender:
             remarks.append(f"{message.trust} key")
-        span = Span(
+        return Span(
             kind="message",
             id=message.id,
             actor=message.sender,
@@ -293,68 +207,79 @@ class _Forest:
             attachments=tuple(str(file["name"]) for file in message.attachments),
             gaps=("Its text has been erased, or was not kept.",) if message.erased else (),
         )
-        parent = self._find_parent(message.id)
-        is_by_turn = self.is_agent(sender) and message.details.get("agent") and not message.auto
-        if is_by_turn and not (isinstance(parent, tuple) and parent[0] == sender):
-            gap = self._records.explain_absence(sender)
-            return _add_gap(span, gap or f"The turn of {sender} that sent this is not stored.")
+
+    def _add_work(self, span: Span, work: Sequence[Work], depth: int) -> Span:
+        """Give the span of a request's first input its state, and all of its other steps."""
+        state = min((each.state for each in work), key=_STATE_ORDER.index)
+        remarks = (*span.remarks, *(remark for each in work for remark in each.remarks))
+        span = replace(span, state=state, remarks=remarks)
+        for each in work:
+            steps = [self._build_turn(turn, each, depth) for turn in each.turns]
+            further = [*each.inputs[1:], *self._list_children(each)]
+            span = _add_children(span, [*steps, *self._resolve(further, each, depth)])
+            if each.state not in ("done", "cancelled"):
+                span = _add_gap(span, self._records.explain_absence(each.agent))
         return span
 
-    def _add_work(self, span: Span, agent: str, cause: Cause, depth: int) -> Span:
-        """Add the turns with which an agent has served a message."""
-        if not cause.journal_id:
-            is_passed_on = span.to == ALL and cause.state == "dropped"
-            return span if is_passed_on else self._add_state(span, agent, cause)
-        node = agent, cause.journal_id
-        journal = self._records.find_journal(*node)
-        if journal is None:
-            return _add_gap(span, f"The turns of {agent} for this are not stored here.")
-        if journal.origin.id == span.id:
-            turns = self._build_turns(*node, journal, depth)
-            return _add_children(self._add_state(span, agent, cause), turns)
-        if self._find_parent(span.id) == node:
-            return span
-        remark = f"read in turn {journal.turns[0].id} of {agent}"
-        if self.find_root(node) != self.find_root(span.id):
-            remark += ", which counts for another request"
-        return replace(span, remarks=(*span.remarks, remark))
+    def _list_children(self, work: Work) -> Iterator[Span]:
+        """Yield a reference to each child of a request. Its turn may not have sent it itself."""
+        requester = self._records.host.full_address(work.agent)
 
-    def _add_state(self, span: Span, agent: str, cause: Cause) -> Span:
-        if cause.state not in _CAUSE_STATES:
-            return span
-        state, remark = _CAUSE_STATES[cause.state]
-        span = replace(span, state=state, remarks=tuple(filter(None, (*span.remarks, remark))))
-        is_over = cause.state == "dropped"
-        return span if is_over else _add_gap(span, self._records.explain_absence(agent))
+        def list_ids(peer: LocalPeer) -> list[str]:
+            return peer.home[RequestStore].list_child_ids(work.request.id, requester)
 
-    def _build_replies(self, message: Message, depth: int) -> Iterator[Span]:
-        """Yield the replies that no visible turn has sent."""
+        for name in self._records.agents:
+            for child_id in self._records.read(name, list_ids) or ():
+                yield Span(kind="message", id=child_id, actor=name, title="message")
+
+    def _build_turn(self, turn: Span, work: Work, depth: int) -> Span:
+        children = tuple(self._resolve(turn.children, work, depth))
+        is_repeated = any(span.text.startswith(turn.text.rstrip("…")) for span in children)
+        return replace(turn, text="" if is_repeated else turn.text, children=children)
+
+    def _resolve(self, steps: Sequence[Span], work: Work, depth: int) -> Iterator[Span]:
+        """Yield some steps of a request, with each message in place of the reference to it."""
+        for step in steps:
+            if step.kind != "message":
+                yield step
+            elif span := self._build_message(step.id, step.actor, work.request.id, depth + 1):
+                yield replace(span, remarks=(*step.remarks, *span.remarks))
+
+    def _build_replies(self, message: Message, within: str, depth: int) -> Iterator[Span]:
+        """Yield the audience's replies to a message that no visible turn has sent."""
 
         def list_ids(peer: LocalPeer) -> list[str]:
             return peer.home[RequestStore].list_reply_ids(message.id, message.thread)
 
         for name in (message.sender, message.to):
             for reply_id in self._records.read(name, list_ids) or ():
-                if self._find_parent(reply_id) == message.id and (
-                    span := self._build_message(reply_id, name, depth + 1)
+                reply = self._records.find_mail(reply_id, name)
+                is_from_audience = reply and message.to in (ALL, reply.message.sender)
+                is_from_owner = reply and {message.to, reply.message.sender} <= self._machines
+                if (is_from_audience or is_from_owner) and (
+                    span := self._build_message(reply_id, name, within, depth + 1)
                 ):
                     yield span
 
-    def _add_wait(self, span: Span, message: Message) -> Span:
-        """Add the state of a message that is not a cause of any visible turn."""
-        asked = self._records.find_cause(message.sender, message.id, SILENCE)
+    def _add_wait(self, span: Span, message: Message, *, is_root: bool) -> Span:
+        """Add the state of a message that belongs to no visible request of its recipient."""
+        asked = self._records.read(
+            message.sender, lambda peer: peer.home[TurnStore].find_cause(SILENCE, message.id)
+        )
         if asked and asked.state == "awaited" and not span.children:
             span = replace(span, state=NEEDS_OWNER if message.to in self._machines else "waiting")
         elif message.kind == "question" and not span.children:
             span = replace(span, remarks=(*span.remarks, "no answer"))
-        if not self.is_agent(message.to) or message.auto or message.kind == "answer":
-            return span
-        gap = self._records.explain_absence(message.to)
-        if not (span.children or asked):
-            span = replace(span, state="waiting" if message.kind == "question" else "unknown")
-        if any(child.gaps for child in span.children):
-            return span
-        return _add_gap(span, gap or f"No turn of {message.to} is recorded for this.")
+        if self._is_agent(message.to) and not (message.auto or message.kind == "answer"):
+            gap = self._records.explain_absence(message.to)
+            is_queued = message.kind == "question" and not (gap or span.children)
+            span = replace(span, state="queued" if is_queued else "unknown")
+            return _add_gap(span, gap or f"No turn of {message.to} is recorded for this.")
+        if is_root and self._is_agent(message.sender) and not message.auto:
+            gap = self._records.explain_absence(message.sender)
+            span = replace(span, state="unknown")
+            return _add_gap(span, gap or f"No turn of {message.sender} is recorded for this.")
+        return span
 
 
 def _describe_missing(item_id: str, holder: str) -> Span:
@@ -368,6 +293,10 @@ def _add_gap(span: Span, gap: str) -> Span:
 
 def _add_children(span: Span, children: Sequence[Span]) -> Span:
     """Return a message or routine with further children, which lasts until the last has ended."""
-    merged = tuple(sorted((*span.children, *children), key=lambda child: child.start_ms or 0))
+
+    def rank(child: Span) -> tuple[int, bool]:
+        return child.start_ms or 0, child.kind == "turn"
+
+    merged = tuple(sorted((*span.children, *children), key=rank))
     ends = (each.end_ms or each.start_ms for child in merged for each in child.walk())
     return replace(span, children=merged, end_ms=max(filter(None, ends), default=None))

@@ -9,6 +9,7 @@ import re
 
 from peer.agents.status import AgentSummary, list_agents
 from peer.bus.mail.replies import send_reply
+from peer.bus.mail.sender import find_message
 from peer.channels.bots.base import Event
 from peer.channels.formatting import Reference, format_reply, parse_reference
 from peer.channels.notification import ChatCommand, ChatHooks
@@ -18,6 +19,7 @@ from peer.home.text import format_count, format_usd, one_line
 from peer.interfaces.chat import drafts, operation_commands
 from peer.interfaces.conversation import control_agents, describe_sent
 from peer.interfaces.formatting.status import format_request_counts
+from peer.interfaces.request_commands import ARGUMENTS, find_joinable_request, run_requests_command
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
@@ -27,11 +29,12 @@ from soma_protocol.messages import ControlAction
 _OWN_COMMANDS = {
     "/ask": ("AGENT [TEXT]", "Talk to another agent."),
     "/status": ("", "Show what needs you, and your agents."),
+    "/requests": (ARGUMENTS, "Show the open requests, or cancel or retry one."),
     "/cancel": ("[AGENT]", "End the current turn of all agents, or of one."),
     "/stop": ("[AGENT]", "Cancel, and pause an agent whose next message waits."),
     "/pause": ("[AGENT]", "Pause the agents on all your machines, or one."),
     "/resume": ("[AGENT]", "Let them work again."),
-    "/reply": ("ID TEXT", "Reply to a message."),
+    "/reply": ("ID TEXT", "Reply to a message or a request."),
     "/help": ("", "List the commands."),
 }
 _ALIASES = {"/start": "/help"}
@@ -69,7 +72,7 @@ def _expand(chat: Chat, event: Event, reference: Reference) -> str:
         return f"/stop {reference.agent}"
     if reference.agent:  # Any other word may be the answer to a question.
         return ""
-    if f"/{word}" in (*_ACTIONS, "/status", "/help"):
+    if f"/{word}" in (*_ACTIONS, "/status", "/requests", "/help"):
         return f"/{word}"
     is_choice = drafts.list_unaddressed(chat) and word in get_authorization(chat.peer).list_agents()
     return f"/ask {word}" if is_choice else ""
@@ -95,7 +98,12 @@ def _write(chat: Chat, word: str, event: Event, outcome: Outcome) -> None:
     if word == "/ask":
         drafts.add_draft(chat, event, outcome, Reference(target))
         return
-    author = peer.short_name(peer.home.messages.get(target).author)
+    message = find_message(peer, target)
+    if message is None or message.is_local:
+        request = find_joinable_request(peer, target)
+        drafts.add_draft(chat, event, outcome, Reference(request.agent, request.id))
+        return
+    author = peer.short_name(message.author)
     if get_authorization(peer).get_host(author):
         drafts.add_draft(chat, event, outcome, Reference(author, target))
         return
@@ -117,6 +125,8 @@ def _run_command(chat: Chat, word: str, event: Event, outcome: Outcome) -> str:
         word = "/task_cancel"
     if word == "/status":
         return _format_status(chat)
+    if word == "/requests":
+        return run_requests_command(chat.peer, event.text, mark_begun)
     if word in ("/cancel", "/stop"):
         mark_begun()
     if word == "/stop":
@@ -227,13 +237,13 @@ def list_menu() -> dict[str, str]:
 def _format_help() -> str:
     return "\n".join(
         [
-            "Write or send files to continue with the last agent. Reply to a message to answer it. "
-            "“stop” needs no slash.\n",
+            "Write or send files to continue with the last agent. Each message starts a request, "
+            "unless it is a reply or answers a question. “stop” needs no slash.\n",
             *(
                 f"{word} {arguments}".strip() + f": {summary}"
                 for word, (arguments, summary) in _list_usages().items()
             ),
             *operation_commands.describe_operations(_list_operations()),
-            "\nButtons decide your agents' requests. A chat cannot use your steward key.",
+            "\nButtons decide approvals. A chat cannot use your steward key.",
         ]
     )

@@ -35,6 +35,10 @@ def _format_span(span: Span, start_ms: int, branch: str, indent: str) -> Iterato
         yield _cut(_fit_indent(branch) + line, _WIDTH)
         return
     facts = [*(() if span.state == "done" else (span.state,)), *span.remarks]
+    if span.request not in ("", span.id):
+        facts.append(f"in request {span.request[: output.ID_CHARS]}")
+    elif span.request:
+        facts.append("a request of its own")
     short_id = span.id[: output.ID_CHARS] if span.kind in ("message", "task") else ""
     heading = f"{span.title} {short_id}" + (f" ({'; '.join(facts)})" if facts else "")
     margin = _fit_indent(indent + ("│ " if span.children else "  "))

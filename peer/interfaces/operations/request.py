@@ -69,7 +69,15 @@ def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """
     _prepare_view(peer)
     request = find_request(peer, id)
-    return Result(request, _quote_for_agent(peer, _format_details(request)))
+    if is_agent_home(peer.home):
+        return Result(request, _quote_for_agent(peer, _format_details(request)))
+    from peer.agents.requests.tree import trace_request
+    from peer.interfaces.formatting.requests import format_request
+
+    trace = trace_request(peer, request.id)
+    lines = [*_format_details(request), *(["", *format_request(trace)] if trace else [])]
+    document = request.to_json() | {"trace": trace and trace.to_json()}
+    return Result(request, lines, json=document)
 
 
 @operation("request cancel", callers=("agent", "form"), examples=["peer request cancel k3vab2c7"])

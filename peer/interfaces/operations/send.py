@@ -13,6 +13,7 @@ from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Files, Id, Param, Topics
 from peer.interfaces.sending import open_files, report_sent
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.refresh import read_local_documents
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Body, Question
 from soma_protocol.records import replace
@@ -108,6 +109,7 @@ def send(
 def _name_goal(peer: LocalPeer, body: Body, goal: str) -> Question:
     if not isinstance(body, Question):
         raise UsageError("only a question can serve a goal", "add --kind question")
+    read_local_documents(peer)  # The goal may have been added since the last tick.
     known = [each.id for each in get_authorization(peer).policy.goals]
     if goal not in known:
         remedy = f"choose from {', '.join(known)}" if known else "see `peer charter goal add`"

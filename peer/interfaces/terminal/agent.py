@@ -14,6 +14,7 @@ from peer.agents.connections.store import CALL
 from peer.agents.files import open_attachments
 from peer.agents.live.presence import get_pace
 from peer.agents.replication.receive import refresh_copies
+from peer.agents.requests.board import RequestSummary
 from peer.agents.status import AgentSummary, list_agents, open_agent_records
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.store import TurnRecord, TurnStore
@@ -30,7 +31,7 @@ from peer.service.tick.receiving import fetch_presence
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import request_update
 from peer.trust.approvals.store import Approval
-from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
 HISTORY_MESSAGES = 10
 MAX_MESSAGES = 100  # Unread messages are shown up to this age.
@@ -41,7 +42,7 @@ _MAX_STEP_CHARS = 220
 _RELOAD_INTERVAL_MS = 1_000
 _FETCH_INTERVAL_MS = 3_000
 _HINTS = {
-    "starts": "A message starts a turn.",
+    "starts": "A message starts a request.",
     "steers": "A message steers this turn.",
     "waits": "A message waits for the next turn.",
 }
@@ -272,6 +273,14 @@ class AgentConversation(Conversation):
         self._sent_id = sent.ids[0]
         if sent.state == "queued" or sent.is_duplicate:
             self._notify(sending.describe_delivery(sent))
+
+    def reply(self, request: RequestSummary, text: str, paths: Sequence[str]) -> None:
+        """Send a message that joins one of the agent's requests."""
+        if request.agent != self._name:
+            raise UsageError(
+                f"that is a request of {request.agent}", f"reply in `peer chat {request.agent}`"
+            )
+        self.send(text, paths, request.id)
 
     def cancel(self) -> str:
         """Cancel the agent's turn, and return whether its machine has confirmed that."""

@@ -23,6 +23,7 @@ from typing import Literal, NamedTuple
 import click
 
 from peer.bus.mail.message import MessageAction, describe_actions
+from peer.agents.requests.board import RequestSummary
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare
@@ -31,6 +32,7 @@ from peer.home.text import JsonModel, Row, format_count
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_actions
+from peer.interfaces.request_commands import find_joinable_request, run_requests_command
 from peer.interfaces.terminal import rendering
 from peer.interfaces.terminal.editor import Editor, Status, UserInput
 from peer.platform.terminal import is_terminal
@@ -48,7 +50,7 @@ SYNC_INTERVAL_MS = 1_000
 REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new entry.
 ABSENCE_MS = 300_000  # After so long without a key, a printed message may not have been read.
 CODE_DIGITS = 4
-_COMMAND = re.compile(r"(/[a-z]+)(?: +(.*))?")
+_COMMAND = re.compile(r"(/[a-z]+)(?: +(.*))?|(/reply) +((?s:.*))")
 _COMMANDS = {
     "/attach FILE": "Send a file with your next message",
     "/detach": "Drop the files that you have attached",
@@ -56,6 +58,10 @@ _COMMANDS = {
     "/approve [CODE]": "Approve a request, or show the open ones again",
     "/always CODE": "Approve for good, if the request offers that",
     "/deny CODE [REASON]": "Deny a request",
+    "/requests [goals]": "Show the open requests of all agents",
+    "/requests cancel ID": "Cancel one of them",
+    "/requests retry ID": "Retry one that has failed",
+    "/reply ID TEXT": "Add to a request, instead of starting one",
     "/help": "List the commands and keys",
     "/exit": "Leave; the work continues",
 }
@@ -135,6 +141,10 @@ class Conversation(ABC):
         Raises:
             SomaError: The work has failed, or needs the user.
         """
+
+    def reply(self, request: RequestSummary, text: str, paths: Sequence[str]) -> None:
+        """Send a text with local files, which joins a request."""
+        raise UsageError(f"this conversation cannot reply to {request.id}")
 
     def mark_shown(self, ids: Sequence[str]) -> None:  # noqa: B027 - optional for a subclass
         """Record that the messages and requests with these IDs were written out."""
@@ -380,7 +390,7 @@ class _TerminalView:
             self._editor.show_status(Status(f"Cancelling {typed.status.work}…"))
             self._notify(self._conversation.cancel())
         elif match := _COMMAND.fullmatch(typed.text):
-            self._run_command(match[1], match[2] or "")
+            self._run_command(match[1] or match[3], match[2] or match[4] or "")
         else:
             try:
                 self._conversation.send(typed.text, self._paths, typed.status.question)
@@ -398,10 +408,24 @@ class _TerminalView:
             "/approve": partial(self._decide, approve=True),
             "/always": partial(self._decide, approve=True, always=True),
             "/deny": partial(self._decide, approve=False),
+            "/requests": self._show_requests,
+            "/reply": self._reply,
             "/help": lambda _: self._print_help(),
             "/exit": lambda _: self._leave(),
         }
         handlers[name](argument)
+
+    def _show_requests(self, argument: str) -> None:
+        text = run_requests_command(self._host, argument)
+        self._editor.print_lines(["", *rendering.render_text(text, self._editor.columns, "  ")])
+
+    def _reply(self, argument: str) -> None:
+        prefix, _, text = argument.partition(" ")
+        if not text.strip():
+            raise UsageError("use /reply ID TEXT", "/requests lists the IDs")
+        request = find_joinable_request(self._host, prefix)
+        self._conversation.reply(request, text, self._paths)
+        self._paths = []
 
     def _leave(self) -> None:
         self._is_open = False

@@ -47,6 +47,7 @@ from peer.interfaces.web.models import (
     Page,
     PageRequest,
     UploadForm,
+    choose_next_path,
     require_form_text,
 )
 from peer.platform.untrusted_files import open_untrusted_file
@@ -95,7 +96,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
         "question": find_open_question(host, name, messages),
         "approvals": approvals,
         "steward": stewards.find_local_steward(peer),
-        "listing": requests.describe_requests(peer, MAX_REQUESTS, name),
+        "listing": requests.describe_open_requests(peer, MAX_REQUESTS, name),
         "action_items": status.action_items,
     }
     return Page("agent.html", "Team", name, values)
@@ -178,14 +179,14 @@ def _read_copied_notes(folder: str, commit: str) -> dict[str, bytes]:
 
 
 def send_message(peer: Peer, form: UploadForm, name: str) -> FormResult:
-    """Handle the form that continues the chat with an agent, or answers its question `re`."""
+    """Handle the form that continues the chat with an agent, or replies to `re`."""
     is_only_files = form.files and not form.get("text", "").strip()
     text = ", ".join(file.name for file in form.files) if is_only_files else require_form_text(form)
     reply_to = form.get("re", "")
     sent = send_to_agent(peer.local, name, text, attachments=form.files, reply_to=reply_to)
     # The chat itself shows a message that has left.
     outcome = "" if sent.state == "delivered" else actions.describe_sent("Your message", sent)
-    return FormResult(f"/requests/{reply_to}" if reply_to else f"/agents/{name}#sent", outcome, "")
+    return FormResult(choose_next_path(form.get("next", ""), f"/agents/{name}#sent"), outcome, "")
 
 
 def build_undo_page(peer: Peer, request: PageRequest) -> Page:

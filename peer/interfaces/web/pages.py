@@ -49,6 +49,7 @@ from peer.interfaces.web.models import (
 )
 from peer.membership.stewards.describe import format_key_fingerprint
 from peer.trust.approvals.kinds import suggest_decision
+from peer.trust.policy import list_own_machines
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 
@@ -124,7 +125,7 @@ def render_error_page(peer: Peer, error: SomaError, form: Form | None = None) ->
         Page(
             "error.html",
             "",
-            "The request failed",
+            "That did not work",
             {"text": str(error), "submitted_text": submitted_text},
         ),
     )
@@ -152,6 +153,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
         form_result=form_result,
         cluster=peer.identity.cluster,
         peer_name=peer.name,
+        own_machines={peer.name, *list_own_machines(peer.local)},
         counts={
             "Team": sum(item.needs_user for item in action_items),
             "Requests": from_agents,

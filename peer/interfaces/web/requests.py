@@ -1,4 +1,4 @@
-"""The dashboard's list of requests, and the tree of one with its timeline."""
+"""The dashboard's board of requests, and the page of one with its tree."""
 
 from __future__ import annotations
 
@@ -6,34 +6,30 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
 from peer.agents.connections.store import CALL
+from peer.agents.requests.board import load_board
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import TeamRecords, list_own_agents
-from peer.agents.requests.tree import list_requests, trace_request
+from peer.agents.requests.tree import trace_request
+from peer.agents.turns.states import FINISHED_STATES
 from peer.bus.mail.attachments import join_attachments
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.views.requests import group_by_goal, load_goal_texts, nest_requests
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Form, Page, PageRequest
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.page import ALL
 
-MAX_REQUESTS = 25
-_MAX_UNREAD = 500
+MAX_FINISHED = 50  # On one page.
+_MAX_UNREAD = 50
+_VIEWS = {"open": "Open", "goals": "By goal", "finished": "Finished"}
 # Any other file is only downloaded, so that none can run as a page of the dashboard.
 _IMAGE_TYPES = {b"\x89PNG\r\n\x1a\n": "image/png", b"\xff\xd8\xff": "image/jpeg"}
-
-
-def describe_requests(peer: Peer, limit: int, agent: str = "", until_ms: int = 1 << 62) -> Row:
-    """Return the fields of a `RequestPage`, and as `new_ids` the requests with unread mail."""
-    page = list_requests(peer.local, limit, agent=agent, until_ms=until_ms)
-    inbox = peer.home.messages.list_inbox(include_read=False, limit=_MAX_UNREAD)
-    unread = {message.id for message in inbox}
-    new_ids = {trace.id for trace in page.requests if unread.intersection(_list_message_ids(trace))}
-    return page._asdict() | {"new_ids": new_ids}
 
 
 def _list_message_ids(trace: RequestTrace) -> list[str]:
@@ -41,15 +37,48 @@ def _list_message_ids(trace: RequestTrace) -> list[str]:
 
 
 def build_requests_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the list of the requests of all agents, or of the one that `agent` names."""
-    agent, names = request.query.get("agent", ""), list_own_agents(peer.local)
+    """Build a `view` of the requests of all agents, or of the one that `agent` names."""
+    host, query = peer.local, request.query
+    agent, names = query.get("agent", ""), list_own_agents(host)
     if agent and agent not in names:
         raise NotFoundError(f"you have no agent named {agent}", "list them with `peer agent list`")
-    listing = describe_requests(
-        peer, MAX_REQUESTS, agent, parse_number(request.query.get("until", "9" * 15))
-    )
-    values = {"listing": listing, "agent": agent, "names": names}
+    view = query["view"] if query.get("view") in _VIEWS else "open"
+    board = load_board(host, agent=agent, include_finished=view == "finished")
+    values: Row = {
+        "view": view,
+        "views": _VIEWS,
+        "agent": agent,
+        "names": names,
+        "gaps": board.gaps,
+        "unread": [
+            message
+            for message in peer.inbox(offline=True, limit=_MAX_UNREAD)
+            if message.sender in names and agent in ("", message.sender)
+        ],
+    }
+    if view == "goals":
+        goal_texts = load_goal_texts(host)
+        values |= {"groups": group_by_goal(board.requests, [*goal_texts]), "goal_texts": goal_texts}
+    elif view == "finished":
+        number = parse_number(query.get("page", "0"))
+        finished = [each for each in board.requests if each.state in FINISHED_STATES]
+        rest = nest_requests(finished)[number * MAX_FINISHED :]
+        values |= {"nodes": rest[:MAX_FINISHED], "older": number + 1 if rest[MAX_FINISHED:] else 0}
+    else:
+        values["nodes"] = nest_requests(board.requests)
     return Page("requests.html", "Requests", "Requests", values)
+
+
+def describe_open_requests(peer: Peer, limit: int, agent: str = "") -> Row:
+    """Return the first `limit` trees as `nodes`, and the `count`, `omitted_count` and `gaps`."""
+    board = load_board(peer.local, agent=agent)
+    nodes = nest_requests(board.requests)
+    return {
+        "nodes": nodes[:limit],
+        "count": len(board.requests),
+        "omitted_count": sum(1 for node in nodes[limit:] for _ in node.walk()),
+        "gaps": board.gaps,
+    }
 
 
 def parse_number(text: str) -> int:
@@ -60,7 +89,7 @@ def parse_number(text: str) -> int:
 
 
 def build_request_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of the request that contains a message or a turn.
+    """Build the page of the request with an ID, or of the one that has a message with it.
 
     Raises:
         NotFoundError: This machine has no such request.
@@ -82,11 +111,21 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
             if span.kind == CALL
         )
     ]
+    board = load_board(peer.local)
+    root = trace.root
+    agent = root.to or root.actor
+    is_owners = not root.to or root.actor in (peer.name, *list_own_machines(peer.local))
+    reply = _find_last_reply(root, agents)
+    with closing(TeamRecords(peer.local)) as records:
+        mail = records.find_mail(reply.id, reply.actor) if reply else None
     values = {
         "trace": trace,
+        "summary": next((each for each in board.requests if each.id == trace.id), None),
+        "reply_to": agent if is_owners and agent in agents and trace.state != "cancelled" else "",
         "agents": agents,
         "machines": {name: get_authorization(peer.local).get_host(name) for name in agents},
-        "reply": _find_last_reply(trace.root, agents),
+        "reply": reply,
+        "reply_message": mail.message if mail else None,
         "approvals": approvals,
         "questions": [span for span in waiting if span.to and span.to not in agents],
         "steward": stewards.find_local_steward(peer),

@@ -1,4 +1,4 @@
-"""The dashboard's opening page.
+"""The dashboard's opening page: what needs the user, what is open, and what was changed today.
 
 It starts from `build_status`, so that it agrees with `peer status`. Only the last turns, the
 requests and the user's mail are added, from this machine's agents and its copies of the others.
@@ -20,7 +20,8 @@ from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
-from peer.interfaces.web.requests import describe_requests
+from peer.interfaces.web.requests import describe_open_requests
+from peer.interfaces.web.changes import describe_changes
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
@@ -30,6 +31,10 @@ from soma_protocol.errors import HomeError
 MAX_CONVERSATIONS = 6
 MAX_REQUESTS = 6
 MAX_WARNINGS = 5
+_ITEM_LINKS = {
+    "agent_message": ("/messages/{}", "Read"),
+    "failed_request": ("/requests?agent={}", "Review"),
+}
 
 
 class ItemLink(NamedTuple):
@@ -41,12 +46,13 @@ class ItemLink(NamedTuple):
 
 
 def _describe_team(peer: Peer, status: Status) -> Row:
-    """Return the `agents`, the `listing` of requests, `conversations`, the charter and the cost."""
+    """Return the agents, their open requests and changes, the mail, the charter and the cost."""
     agents = [describe_agent(peer, status, agent) for agent in status.agents]
     return {
         "agents": sorted(agents, key=lambda row: not row["obstacle"]),
         "conversations": list_conversations(peer, None, MAX_CONVERSATIONS),
-        "listing": describe_requests(peer, MAX_REQUESTS),
+        "listing": describe_open_requests(peer, MAX_REQUESTS),
+        "changes": describe_changes(peer.local),
         "goals": [goal.to_json() for goal in status.goals],
         "values": list_values(get_authorization(peer.local).policy.charters),
         "daily_cost": sum(agent.daily_cost for agent in status.agents),
@@ -69,7 +75,7 @@ def describe_agent(peer: Peer, status: Status, agent: AgentSummary) -> Row:
 
 
 def build_team_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the opening page: problems, action items, agents, requests and the charter."""
+    """Build the opening page: problems, action items, requests, changes, agents and the charter."""
     status = build_status(peer.local)
     problems = _list_headline_problems(status)
     items = status.action_items
@@ -104,9 +110,10 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         ),
         "activity_paths": {"message": "/messages/", "insight": "/knowledge/", "peer": "/network#"},
         "item_links": {
-            item: ItemLink("", f"/messages/{item.subject}", "Read")
+            item: ItemLink("", path.format(item.subject), label)
             for item in action_items
-            if item.kind == "agent_message"
+            if item.kind in _ITEM_LINKS
+            for path, label in [_ITEM_LINKS[item.kind]]
         },
         "machines": machines,
     }

@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 
 from peer import Peer, Turn
 from peer.agents.definition.config import Routine
+from peer.agents.requests.board import load_board
 from peer.agents.routines.runs import run_by_hand
 from peer.agents.runner import lifecycle
 from peer.agents.runner.launcher import START_TIMEOUT_MS
-from peer.agents.status import list_waiting_work
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.limits import resume_agent
 from peer.agents.turns.store import TurnResult
@@ -134,7 +134,7 @@ class Shop:
                 resume_agent(self.team[name])
                 self.run(Attempt(name, "none", 0))
             self.team.network.tick(OWNER)
-            is_idle = not any(list_waiting_work(self.team[name]) for name in DELEGATES)
+            is_idle = not any(load_board(self.team[name]).requests for name in DELEGATES)
             idle_rounds = idle_rounds + 1 if is_idle else 0
             if idle_rounds == 2:
                 return

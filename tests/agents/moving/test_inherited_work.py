@@ -100,7 +100,7 @@ def test_copy_that_is_older_than_an_answer_repeats_nothing(shop: Shop) -> None:
     assert list_served(shop.laptop) == ["acknowledged"]
     colleague("tick")
     assert list_served(shop.laptop) == []
-    assert shop.laptop("agent", "show", "books", "--json").json["waiting"] == []
+    assert shop.laptop("agent", "show", "books", "--json").json["requests"] == []
     assert shop.list_answers() == ["acknowledged", "copied", "not copied"]
     assert [message["text"] for message in colleague("inbox", "--json").json] == ["theirs"]
 

@@ -11,8 +11,9 @@ from peer.agents.connections.calls import MAX_RECORDED_READS
 from peer.agents.connections.transport import Reply, ToolListing
 from peer.agents.definition.config import Connection, Routine
 from peer.agents.live.steering import Steering
+from peer.agents.requests.board import load_board
 from peer.agents.requests.models import RequestTrace
-from peer.agents.requests.tree import list_requests, trace_request
+from peer.agents.requests.tree import trace_request
 from peer.agents.routines.runs import run_by_hand
 from peer.interfaces.conversation import send_to_agent
 from peer.membership.stewards.describe import format_key_fingerprint
@@ -43,19 +44,25 @@ def _start_no_process(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def list_traces(team: Team) -> list[RequestTrace]:
-    """Return all requests, oldest first, after checking that they partition the turns."""
-    traces = list_requests(team[OWNER], 50).requests[::-1]
+    """Return the traces without a parent, oldest first, after comparing all with the board."""
+    traces = {}
+    for request in load_board(team[OWNER], include_finished=True).requests:
+        trace = trace_request(team[OWNER], request.id[:8])
+        assert trace is not None
+        assert (trace.id, trace.state, trace.cost) == (request.id, request.state, request.cost)
+        traces[trace.id] = trace
+    roots = [trace for trace in traces.values() if trace.parent is None]
     turns = []
-    for trace in traces:
+    for trace in roots:
+        ids = {trace.id, *(span.request or span.id for span in trace.root.walk())}
         for span in trace.root.walk():
             if span.kind == "turn":
                 turns.append((span.actor, int(span.id)))
-                assert trace_request(team[OWNER], f"{span.actor}.{span.id}") == trace
             elif span.to:
-                assert trace_request(team[OWNER], span.id[:8]) == trace
+                assert trace_request(team[OWNER], span.id[:8]) in map(traces.get, ids & {*traces})
     taken = [(name, turn.id) for name in team.functions for turn in team.list_turns(name)]
     assert sorted(turns) == sorted(taken)
-    return traces
+    return roots
 
 
 def list_texts(trace: RequestTrace) -> list[str]:
@@ -78,7 +85,8 @@ def test_question_through_two_agents_and_an_approval_is_one_request(make_team) -
     team.configure("books", connections=(Connection(name="shop", url="https://shop.test"),))
     send_to_agent(team[OWNER], "clerk", "It broke.")
     team.run(2)
-    assert [trace.state for trace in list_traces(team)] == ["needs you"]
+    [waiting] = list_traces(team)
+    assert [span.kind for span in waiting.root.walk() if span.state == "needs you"] == ["call"]
     decide(team[OWNER], list_pending(team[OWNER])[0], approve=True)
     team.run(3)
     for name in team.functions:
@@ -109,7 +117,7 @@ def test_chat_has_a_request_for_each_message_but_not_for_an_answer(make_team) ->
         team.run(2)
     first, second = list_traces(team)
     assert list_texts(first) == ["It broke.", "Can you refund it?", "Yes.", "Settled."]
-    assert (first.state, second.state) == ("done", "needs you")
+    assert (first.state, second.state) == ("done", "waiting")
 
 
 def test_steering_message_is_a_step_of_its_turn(make_team, tmp_path: Path) -> None:
@@ -137,33 +145,33 @@ def test_repeated_routine_shows_its_replayed_message_once(make_team) -> None:
     team.configure("clerk", routines=(Routine(name="morning", text="Report."),))
     run_by_hand(team["clerk"], "morning", b"")
     team.run(3, 120_000)
-    [trace] = list_traces(team)
-    assert (trace.root.kind, trace.state, trace.turn_count) == ("routine", "done", 3)
+    trace, note = list_traces(team)
+    assert note.id in [span.request for span in trace.root.walk()]
+    assert (trace.root.kind, trace.state, trace.turn_count) == ("routine", "done", 2)
     assert [turn.state for turn in trace.root.children] == ["failed", "done"]
     assert list_texts(trace) == ["Counting.", "Counting.", "14 orders."]
 
 
-def test_turn_that_reads_several_requests_counts_once(make_team) -> None:
-    def tell(turn: Turn) -> None:
-        turn.send("books", "Book it.")
-
-    team = make_team(clerk=tell, stock=tell, books=lambda turn: None)
-    for name in ("clerk", "clerk", "stock"):
-        team.api().send(name, "One is sold.")
+def test_batch_and_reply_are_inputs_of_one_request(make_team) -> None:
+    team = make_team(clerk=lambda turn: "Booked.")
+    first, _ = team.api().send("clerk", ["One is sold.", "And another."]).ids
     team.run(2)
-    traces = list_traces(team)
-    assert sorted(trace.turn_count for trace in traces) == [1, 2]
-    assert sum(len(list_texts(trace)) for trace in traces) == 5
+    send_to_agent(team[OWNER], "clerk", "It was returned.", reply_to=first)
+    team.run(2)
+    [trace] = list_traces(team)
+    assert [span.kind for span in trace.root.children] == ["message", "turn", "message", "turn"]
 
 
-def test_question_to_the_team_has_the_turn_of_its_expert(make_team) -> None:
+def test_question_to_the_team_names_the_request_of_its_expert(make_team) -> None:
     team = make_team(clerk=lambda turn: pass_on(turn, "all"), books=lambda turn: "Yes.")
     team.configure("books", role="Can refund orders")
     team.run()
     send_to_agent(team[OWNER], "clerk", "It broke.")
     team.run(6, 60_000)
-    [trace] = list_traces(team)
-    assert (trace.agents, trace.state, trace.is_complete) == (("clerk", "books"), "done", True)
+    expert, trace = sorted(list_traces(team), key=lambda each: each.agents)
+    assert list_texts(trace) == ["It broke.", "Can you refund it?", "Yes.", "Settled."]
+    assert [span.request for span in trace.root.walk() if span.request] == [expert.id]
+    assert (expert.agents, expert.state, expert.is_complete) == (("books",), "done", True)
 
 
 def test_deleted_message_leaves_its_turn_with_a_gap(make_team) -> None:
@@ -190,16 +198,3 @@ def test_agent_of_another_owner_shows_only_its_answer(tmp_path: Path, monkeypatc
     request = laptop("message", "trace", asked, "--json").json["request"]
     assert (request["turn_count"], request["is_complete"]) == (0, False)
     assert [span["text"] for span in request["root"]["children"]] == ["Yes."]
-
-
-def test_pages_of_the_list_leave_out_no_request(make_team) -> None:
-    team = make_team(clerk=lambda turn: "Done.")
-    ids: list[str] = []
-    for number in range(7):
-        team.clock.advance(1_000)
-        ids += send_to_agent(team[OWNER], "clerk", f"Order {number}.").ids
-        team.run()
-    pages = [list_requests(team[OWNER], 2)]
-    while older_ms := pages[-1].older_ms:
-        pages.append(list_requests(team[OWNER], 2, until_ms=older_ms))
-    assert [trace.id for page in pages for trace in page.requests] == ids[::-1]

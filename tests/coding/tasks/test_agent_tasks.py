@@ -12,7 +12,7 @@ import pytest
 
 from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
 from peer.agents.definition.config import Routine, load_agent_config
-from peer.agents.requests.tree import list_requests
+from peer.agents.requests.tree import trace_request
 from peer.agents.runner.launcher import is_tick_needed
 from peer.agents.status import list_agents
 from peer.agents.turn import run_turn_in_process
@@ -105,7 +105,7 @@ def team(make_team) -> Team:
 @pytest.mark.costly
 def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -> None:
     team = make_team(planner=delegate)
-    team.api().send(AGENT, "How many invoices are there?", kind="question")
+    [asked] = team.api().send(AGENT, "How many invoices are there?", kind="question").ids
     team.run(2)
     [task] = list_tasks(team)
     assert get_task(team.api().local, task.id).submitted_by == f"{OWNER}/{AGENT}"
@@ -117,7 +117,8 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     assert team.read_inbox() == [PROGRESS, ("answer", "done: " + "x" * 3_000)]
     assert [turn.depth for turn in team.list_turns(AGENT)] == [1, 2]
     charge(team[OWNER], task, 250_000)
-    [trace] = list_requests(team[OWNER], 5).requests
+    trace = trace_request(team[OWNER], asked)
+    assert trace is not None
     assert (trace.state, trace.turn_count, trace.cost) == ("done", 2, 0.25)
 
 

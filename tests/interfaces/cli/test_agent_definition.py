@@ -288,7 +288,7 @@ def test_show_explains_the_definition_in_effect_and_the_waiting_work(
     shown = laptop("agent", "show", "clerk", "--json").json
     assert (shown["command"], shown["max_turns"], shown["pending_edit"]) == ("cat", 7, str(file))
     assert len(shown["omissions"]) == 1
-    assert message_id in [row["id"] for row in shown["waiting"]]
+    assert message_id in [row["id"] for row in shown["requests"]]
     routines = {routine["name"]: routine for routine in shown["routines"]}
     assert routines["report"]["next_at"]
     assert routines["invoices"]["watch"] == str(file.parent / "scans")

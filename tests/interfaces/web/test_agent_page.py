@@ -68,10 +68,12 @@ def test_owner_approves_and_answers_in_place(laptop: Machine) -> None:
     [path] = re.findall(r'action="(/approvals/\w+/approve)"', page)
     assert 'id="chat"' in web.post(path, next="/agents/clerk")
     assert laptop("approve", "--json").json == []
-    tree = web.get("/requests/clerk.1")
+    [request] = laptop("request", "list", "--json").json
+    tree = web.get(f"/requests/{request['id']}")
     assert ParsedPage(page + tree).active_content == []
     [question] = re.findall(r'name="re" value="(\w+)"', tree)
-    assert 'name="re"' not in web.post("/agents/clerk/send", text="Yes.", re=question)
+    web.post("/agents/clerk/send", text="Yes.", re=question)
+    assert f'name="re" value="{question}"' not in web.get(f"/requests/{question}")
     assert laptop.take_turn("clerk") == ["Yes."]
     laptop("tick")
     web.client.get("/agents/clerk", headers={"x-unattended": "1"})
@@ -100,7 +102,9 @@ def test_command_prints_the_tree_for_the_user_only(laptop: Machine) -> None:
     take_turn(laptop, lambda turn: ids.append(turn.ask("books", HOSTILE)))
     take_turn(laptop, lambda turn: HOSTILE, "books")
     first, second = (laptop("message", "trace", id[:8], "--json").json for id in ids)
-    assert first["request"] == second["request"]
+    assert (second["request"]["id"], second["request"]["parent"]) == (ids[1], ids[0])
+    assert laptop("request", "show", ids[0][:8], "--json").json["trace"] == first["request"]
+    assert "trace" not in laptop("request", "show", ids[0], "--json", "--as", "clerk").json
     assert first["request"]["agents"] == ["clerk", "books"]
     assert (second["id"], second["from"], second["to"]) == (ids[1], "clerk", "books")
     assert second["events"]

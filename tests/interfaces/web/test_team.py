@@ -89,10 +89,10 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     laptop("send", "research", "A note.", "--as", "writing")
     laptop("tick")
     web = WebClient(laptop).log_in()
-    traces = load_team(web)["listing"]["requests"]
-    assert [trace.root.text for trace in traces] == ["A note.", "Draft a line."]
-    for trace, text in zip(traces, ("A note.", HOSTILE), strict=True):
-        page = ParsedPage(web.get(f"/requests/{trace.id}"))
+    ids = {node.request.title: node.request.id for node in load_team(web)["listing"]["nodes"]}
+    assert ids.keys() == {"A note.", "Draft a line."}
+    for title, text in (("A note.", "A note."), ("Draft a line.", HOSTILE)):
+        page = ParsedPage(web.get(f"/requests/{ids[title]}"))
         assert text in page.text
         assert page.active_content == []
     assert len(laptop("inbox", "--as", "research", "--json").json) == 2
@@ -100,7 +100,7 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     laptop("join", str(laptop.share), "--name", "guest", "--every", "never")
     laptop("member", "admit", "guest")
     WebClient(laptop, "guest").log_in().get("/requests?agent=research", 404)
-    WebClient(laptop, "guest").log_in().get(f"/requests/{traces[0].id}", 404)
+    WebClient(laptop, "guest").log_in().get(f"/requests/{ids['A note.']}", 404)
     web.get("/requests?agent=guest", 404)
 
 

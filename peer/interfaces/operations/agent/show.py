@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
@@ -10,6 +11,7 @@ from peer.agents.definition.description import describe_trigger
 from peer.agents.definition.paths import shorten_path
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.replication.status import find_current_copy, format_copies, list_copy_omissions
+from peer.agents.requests.board import RequestSummary, load_board
 from peer.agents.routines.status import RoutineStatus
 from peer.agents.status import (
     AgentSummary,
@@ -22,13 +24,13 @@ from peer.home.local_peer import LocalPeer
 from peer.home.schedule import load_zone
 from peer.home.text import Row, format_minute, format_usd, truncate
 from peer.interfaces.formatting import output
+from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.operation import Result, operation
 from peer.service.tick.receiving import fetch_presence
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import field_names
 
 _MAX_TEXT_CHARS = 200
-_MAX_WAITING_LINES = 20
 
 
 @operation(
@@ -37,10 +39,10 @@ _MAX_WAITING_LINES = 20
     examples=["peer agent show research", "peer agent show research --json"],
 )
 def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
-    """Explain an agent: its grants, routines and waiting work.
+    """Explain an agent: its grants, routines and open requests.
 
     This shows the definition that is in effect, and anything that is left out. Only the agent's own
-    machine knows more than its role, state, cost and copy.
+    machine knows more than its role, state, cost, requests and copy.
     """
     fetch_presence(peer)
     refresh_copies(peer)
@@ -54,7 +56,9 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
         details = explain_agent(peer, agent, summary)
     elif not summary.is_local:
         details = {"omissions": list_copy_omissions(find_current_copy(peer, name))}
-    return Result(details | value, _format_agent(summary, details))
+    board = load_board(peer, agent=name)
+    details["requests"] = board.requests
+    return Result(details | value, _format_agent(summary, details), board.gaps)
 
 
 def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
@@ -67,6 +71,7 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
     yield f"  last turn: {last_turn}; cost in 24 hours: {format_usd(agent.daily_cost)}"
     for index, line in enumerate(format_copies(agent.copies) if agent.copies else ()):
         yield from _format_line(line, "    " if index else "  copies: ")
+    yield from _format_requests(agent, details["requests"])
     if not agent.is_local:
         yield from _format_items(details["omissions"], "!")
         yield f"for more, run this on {agent.machine}: peer agent show {agent.name}"
@@ -84,7 +89,6 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
                 for line in _format_routine(routine, details["zone"])
             ],
         ),
-        ("Waiting work:", list(_format_waiting(details["waiting"]))),
     ):
         if lines:
             yield from ("", output.bold(title), *lines)
@@ -111,14 +115,11 @@ def _format_routine(routine: RoutineStatus, zone: str) -> Iterator[str]:
     yield from _format_line(routine.problem, "    ! ")
 
 
-def _format_waiting(work: Sequence[Row]) -> Iterator[str]:
-    for row in work[:_MAX_WAITING_LINES]:
-        text = truncate(row["text"], _MAX_TEXT_CHARS)
-        yield from _format_line(
-            f"{row['state']}, from {format_minute(row['since'])} UTC: {text}", "  - "
-        )
-    if len(work) > _MAX_WAITING_LINES:
-        yield f"  and {len(work) - _MAX_WAITING_LINES} more, which --json lists"
+def _format_requests(agent: AgentSummary, requests: Sequence[RequestSummary]) -> Iterator[str]:
+    counts = Counter(request.state for request in requests)
+    text = ", ".join(f"{count} {state}" for state, count in sorted(counts.items()))
+    if text := text or format_request_counts([agent]):
+        yield f"  requests: {text}; see `peer request list {agent.name}`"
 
 
 def _format_items(texts: Iterable[str], mark: str) -> Iterator[str]:
