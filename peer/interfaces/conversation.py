@@ -292,7 +292,7 @@ def _request_control(host: LocalPeer, agent: AgentSummary, action: ControlAction
         sent = send_items(host, [name], [Control(action=action)], priority=1)
     except SomaError as error:
         return ControlOutcome(name, machine, False, f"cannot {action} {name}: {error}")
-    text = f"{name} has not confirmed the request to {action}, which applies once {machine} gets it"
+    text = f"{name} has not confirmed the order to {action}, which applies once {machine} gets it"
     return ControlOutcome(name, machine, False, text, request_id=sent.ids[0])
 
 

@@ -82,7 +82,7 @@ def is_inhibitor_installed() -> bool:
 def probe_inhibitor() -> str:
     """Make and withdraw a request to stay awake. Return why it failed, or an empty string."""
     if sys.platform == "win32":
-        return "" if _set_thread_state(_ES_SYSTEM_REQUIRED) else "Windows refused the request"
+        return "" if _set_thread_state(_ES_SYSTEM_REQUIRED) else "Windows has refused"
     else:
         return _probe_command()
 

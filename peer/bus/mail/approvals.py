@@ -80,7 +80,7 @@ class RemoteApprovals(ApprovalKind):
         def mark_sent() -> None:
             if not store.select(kind=REMOTE_KIND, subject=approval.subject, state="open"):
                 raise UsageError(
-                    "this request is already decided",
+                    "this approval is already decided",
                     f"see `peer approve --all` on {approval.sender}",
                 )
             details = approval.details | {"decision": "approval" if is_approved else "denial"}
@@ -116,9 +116,9 @@ def decide_shown_approval(
         NotFoundError: The request is known not to wait any more.
         UsageError: It can only be denied, or applying the decision has failed.
     """
-    require_user(peer.caller, "decide a request for approval")
+    require_user(peer.caller, "decide an approval")
     store = peer.home[ApprovalStore]
-    closed = f"the request {decision.id} is already decided, has changed or was withdrawn"
+    closed = f"the approval {decision.id} is already decided, has changed or was withdrawn"
 
     def mark_sent() -> None:
         for copy in store.select(kind=REMOTE_KIND, subject=f"{host}/{decision.id}"):
@@ -317,7 +317,7 @@ def apply_received_decisions(peer: LocalPeer) -> None:
             _save_decisions(peer, entries[index + 1 :])
             if failure:
                 noun = "approval" if decision.is_approved else "denial"
-                text = f"Your {noun} of the request {decision.id} had no effect: {failure}."
+                text = f"Your {noun} of {decision.id} had no effect: {failure}."
                 send_update(peer, peer.full_address(entry["from"]), Note(text=text))
                 # That machine gets all open requests again, which corrects its copies.
                 peer.home.state.put(state_keys.SHARED_APPROVALS[entry["from"]], "outdated")

@@ -361,9 +361,9 @@ class Mailbox:
         held_body = _select_known_fields(str(held_item.get("kind")), held_item.get("body"))
         quoted = _extract_text(held_body) or "(no text)"
         to = self._shorten(body["audience"])
-        heading = f"requests approval to send this {held_item.get('kind', 'item')} to {to}:"
+        heading = f"asks for approval to send this {held_item.get('kind', 'item')} to {to}:"
         if body["audience"] == author:  # See `effect_for_audience`.
-            heading = f"requests approval to run this {held_item.get('kind', 'item')}:"
+            heading = f"asks for approval to run this {held_item.get('kind', 'item')}:"
         return "\n> ".join([heading, *quoted.split("\n")])
 
     def _shorten(self, address: str) -> str:

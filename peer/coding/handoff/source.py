@@ -103,7 +103,7 @@ def _select_calling_session(peer: LocalPeer, directory: str, name: str) -> Hando
     if session is None:
         return HandoffSource(_find_root(directory))
     if session.wake_depth:
-        raise HumanNeededError("a message started this turn, and cannot request a handoff", remedy)
+        raise HumanNeededError("a message started this turn, and cannot start a handoff", remedy)
     if not session.repository:  # Its agent could have created one whose configuration runs code.
         raise UsageError("this session did not start in a git repository", remedy)
     _find_root(session.root)

@@ -102,7 +102,7 @@ def export_conversation(peer: LocalPeer, program: str, session_id: str, top: str
     except (OSError, SomaError) as error:
         return _report_failure(str(error))
     if not any(entry.kind in ("user", "summary") for entry in conversation.entries):
-        return _report_failure(f"the session file of {program} has an unknown format or no request")
+        return _report_failure(f"the session file of {program} has an unknown format or no prompt")
     return conversation
 
 
@@ -142,7 +142,7 @@ def _prepare_entries(
         # Another peer's message must not pass for the user's request.
         original = remove_quotations(recorded) if kind == "user" else recorded
         if original != recorded:
-            yield Omission("quotation", "messages of other peers", "they are not requests")
+            yield Omission("quotation", "messages of other peers", "they are not the user's")
         if len(original) < _MAX_WAKE_NOTICE_CHARS and contains_wake_notice(original):
             continue
         if text := original and mask(original).strip():

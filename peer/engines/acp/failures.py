@@ -22,7 +22,7 @@ AUTHENTICATION_REQUIRED = -32000
 STOP_REASONS = {
     "refusal": "the model refused to continue",
     "max_tokens": "the model reached its token limit",
-    "max_turn_requests": "the agent reached its limit of model requests, or detected a loop",
+    "max_turn_requests": "the agent reached its limit of model calls, or detected a loop",
     "cancelled": "the agent cancelled its turn",
 }
 _STATUS = re.compile(r'"code": ?([45]\d\d)\b')

@@ -318,7 +318,7 @@ class ModelClient:
         if ids <= self._refused_image_ids:
             return False
         self._refused_image_ids |= ids
-        self._report("the server refused a request with images, so they are left out")
+        self._report("the server refused a prompt with images, so they are left out")
         return True
 
     def _describe_tools_in_prompt(self) -> None:

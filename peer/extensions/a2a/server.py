@@ -201,7 +201,7 @@ class Gateway:
             )
         base = urlsplit(self._url)
         if request.headers.getlist("origin") not in ([], [f"{base.scheme}://{base.netloc}"]):
-            return _build_rejection(403, "Requests from other websites are not allowed")
+            return _build_rejection(403, "HTTP requests from other websites are not allowed")
         return None
 
     async def _route_request(self, request: Request, send: Send) -> Response | None:
@@ -210,7 +210,7 @@ class Gateway:
             return rejection
         is_authorized = await self._is_authorized(request)
         if not (self._call_limit if is_authorized else self._anonymous_limit).try_acquire():
-            return _build_rejection(429, "Too many requests; try again later")
+            return _build_rejection(429, "Too many HTTP requests; try again later")
         path = request.scope["path"]
         is_card = request.method in ("GET", "HEAD") and path.endswith(CARD_PATH)
         if request.method == "POST" and not is_authorized:
@@ -253,9 +253,9 @@ class Gateway:
         try:
             data = await asyncio.wait_for(read_body(request, MAX_BODY_BYTES), _BODY_TIMEOUT_S)
         except TimeoutError:
-            return _build_rejection(408, "The request body did not arrive in time")
+            return _build_rejection(408, "The body did not arrive in time")
         if data is None:
-            return _build_rejection(413, f"The request body is larger than {MAX_BODY_BYTES} bytes")
+            return _build_rejection(413, f"The body is larger than {MAX_BODY_BYTES} bytes")
         call = Call(None, "", {})
         try:
             call = parse_call(data)

@@ -45,7 +45,7 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
     (
         r"(?:error:|HTTP) 429|too many (?:requests|pushes)|rate.limit|throttled|abuse detection",
         RateLimitError,
-        "the git host is limiting requests",
+        "the git host has applied a rate limit",
         "syncing resumes after a pause; if this persists, let the peers sync less often",
     ),
     (

@@ -34,7 +34,7 @@ def _decide(chat: Chat, host: str, decision: UserDecision, outcome: Outcome) -> 
     key = f"{decision.id} {decision.asked_at}"
     earlier = chat.load().decided
     if key in earlier:
-        raise NotFoundError(f"you have already decided the request {decision.id}")
+        raise NotFoundError(f"you have already decided the approval {decision.id}")
 
     def commit(text: str) -> None:
         outcome.commit(format_reply(text), decided=[*earlier, key][-_MAX_REMEMBERED_DECISIONS:])
@@ -42,7 +42,7 @@ def _decide(chat: Chat, host: str, decision: UserDecision, outcome: Outcome) -> 
     noun, verb = ("approval", "Approved") if decision.is_approved else ("denial", "Denied")
     on_its_way = (
         f"Your {noun} of {decision.id} is on its way to {host}. It takes effect when it arrives, "
-        "if the request still waits unchanged. Otherwise you are told."
+        "if the approval still waits unchanged. Otherwise you are told."
     )
     if request := decide_shown_approval(chat.peer, host, decision, lambda: commit(on_its_way)):
         commit("\n".join([f"{verb} {request.id}: {request.summary}", *request.notes]))

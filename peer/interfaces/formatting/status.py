@@ -122,7 +122,7 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield format_fact("" if index else "copies", line)
     yield from added["work"] + added["charter"]
     if status.awaiting_approval:
-        count = format_count(status.awaiting_approval, "request waits", "requests wait")
+        count = format_count(status.awaiting_approval, "approval waits", "approvals wait")
         yield f"  approvals  {count}: `peer approve`"
     yield from added["requests"]
     if status.steward_summary:

@@ -31,7 +31,7 @@ _MAX_NAME_CHARS = 52  # Model APIs accept 64, and agent programs add a prefix.
 _MAX_ADVICE_CHARS = 2_000
 _STATUS_CHARS = 120
 _API_DESCRIPTION = (
-    "Send a request to one of your HTTP connections. Its credentials are added for you. path:"
+    "Send an HTTP request to one of your connections. Its credentials are added for you. path:"
     " what follows the base URL, such as /orders?page=2. data: the body; JSON gets its"
     " Content-Type."
 )

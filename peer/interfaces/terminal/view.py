@@ -22,8 +22,8 @@ from typing import Literal, NamedTuple
 
 import click
 
-from peer.bus.mail.message import MessageAction, describe_actions
 from peer.agents.requests.board import RequestSummary
+from peer.bus.mail.message import MessageAction, describe_actions
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare
@@ -55,9 +55,9 @@ _COMMANDS = {
     "/attach FILE": "Send a file with your next message",
     "/detach": "Drop the files that you have attached",
     "/save NUMBER [DIR]": "Save a message's files, by default in this directory",
-    "/approve [CODE]": "Approve a request, or show the open ones again",
-    "/always CODE": "Approve for good, if the request offers that",
-    "/deny CODE [REASON]": "Deny a request",
+    "/approve [CODE]": "Approve one, or show the open approvals again",
+    "/always CODE": "Approve for good, if that is offered",
+    "/deny CODE [REASON]": "Deny an approval",
     "/requests [goals]": "Show the open requests of all agents",
     "/requests cancel ID": "Cancel one of them",
     "/requests retry ID": "Retry one that has failed",
@@ -332,7 +332,7 @@ class _TerminalView:
         if outage := self._host.home.problems.get_outage():
             hints = [output.sanitize_line(f"Messages wait: {show(self._host, outage.text)}")]
         if self._requests:
-            hints.append(f"{format_count(len(self._requests), 'request')} to decide: see /approve")
+            hints.append(f"{format_count(len(self._requests), 'approval')} to decide: see /approve")
         if self._paths:
             hints.append(f"Attached: {self._list_files()}")
         text = complete_hints(self._status.text)
@@ -351,7 +351,7 @@ class _TerminalView:
         for code, request in list(self._requests.items()):
             if current.pop(_identify(request), None) is None:
                 del self._requests[code]
-                text = f"request {code} was decided elsewhere, withdrawn or changed"
+                text = f"approval {code} was decided elsewhere, withdrawn or changed"
                 lines += rendering.render_notice(text, columns)
         for request in current.values():
             self._requests[code := self._draw_code()] = request
@@ -456,17 +456,17 @@ class _TerminalView:
             for each, request in self._requests.items():
                 lines = rendering.render_approval(request, each, self._editor.columns)
                 self._editor.print_lines(lines)
-            remedy = "use a command from the frame" if self._requests else "no request is open"
+            remedy = "use a command from the frame" if self._requests else "no approval is open"
             raise UsageError("nothing was decided", remedy)
         if approve and reason:
             raise UsageError("an approval can have no condition", "remove the text, or use /deny")
         current = find_approval(self._host, shown.id)
         if _identify(current) != _identify(shown):
-            raise UsageError(f"request {code} is no longer open, so nothing was decided")
+            raise UsageError(f"approval {code} is no longer open, so nothing was decided")
         decided = decide(self._host, current, approve=approve, reason=reason, always=always)
         del self._requests[code]
         outcome = [] if decided.state == "sent" else [decided.state]
-        self._notify(f"request {code}: {'; '.join([*outcome, *decided.notes])}")
+        self._notify(f"approval {code}: {'; '.join([*outcome, *decided.notes])}")
 
     def _notify(self, text: str) -> None:
         self._editor.print_lines(rendering.render_notice(text, self._editor.columns))

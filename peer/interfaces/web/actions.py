@@ -65,7 +65,7 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
         reason = form.get("text", "")
         decided = decide(peer.local, request, approve=approve, reason=reason, always=always)
         command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
-        outcome = f"The request is {decided.state}."
+        outcome = f"The approval is {decided.state}."
         if decided.kind == REMOTE_KIND:
             outcome = f"Your decision is sent, and takes effect when {decided.sender} receives it."
         return FormResult(next_path, outcome, command + (" --always" if always else ""))

@@ -67,9 +67,9 @@ MAX_BODY_BYTES = 1 << 20
 MAX_UPLOAD_BYTES = 256 << 20
 _UPLOAD_TOO_LARGE = PlainTextResponse("The files exceed 256 MiB; go back and send fewer", 413)
 _MAX_REMEMBERED_FORMS = 1_000
-_BODY_TOO_LARGE = PlainTextResponse("The request body is too large", 413)
+_BODY_TOO_LARGE = PlainTextResponse("The form is too large", 413)
 _REPLACED = PlainTextResponse(
-    "soma-network was upgraded or removed, so the request was not processed. Stop `peer web` "
+    "soma-network was upgraded or removed, so nothing was changed. Stop `peer web` "
     "with Ctrl-C and start it again",
     503,
 )

@@ -73,11 +73,11 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
         if set(signing.list_locations().values()) - {cluster}:
             remedy = f"if it joined another cluster, add --network DIR; otherwise {remedy}"
         raise NotFoundError(
-            f"{name} has no request to join in the shared folder of {cluster}; {remedy}"
+            f"{name} has not asked to join in the shared folder of {cluster}; {remedy}"
         ) from error
     except RuleError as error:
         raise NotFoundError(
-            f"the request of {name} to join is invalid ({error}); have it run `peer join` again"
+            f"the application of {name} is invalid ({error}); have it run `peer join` again"
         ) from error
 
 
@@ -141,7 +141,7 @@ def admit_peer(
         expected_fingerprint, fingerprint
     ):
         raise HumanNeededError(
-            f"the request of {name} to join has the fingerprint {fingerprint}, not "
+            f"the application of {name} has the fingerprint {fingerprint}, not "
             f"{expected_fingerprint}; ask its owner for the correct one"
         )
     if draft.get_pool(name):
@@ -585,7 +585,7 @@ def compromise_former_keys(member: Member) -> Member:
     """
     if len(member.keys) == 1:
         raise UsageError(
-            f"{member.name} has no earlier key to mark as compromised; have it request a new key "
+            f"{member.name} has no earlier key to mark as compromised; have it ask for a new key "
             f"with `peer join --rekey --as {member.name} --compromised`"
         )
     entries = [

@@ -34,20 +34,19 @@ def sign_decision(
         UsageError: The subject can only be denied.
         SomaError: The request is invalid, was withdrawn, or was denied, which is final.
     """
-    require_user(peer.caller, "decide a request for approval")
+    require_user(peer.caller, "decide an approval")
     if approve and request.obstacle:
         raise UsageError(request.obstacle)
     if request.state in ("withdrawn", "forbidden", "invalid"):
         raise SomaError(
-            f"this request is {request.state}, so a decision would have no effect; list the open "
+            f"this approval is {request.state}, so a decision would have no effect; list the open "
             "ones with `peer steward approvals`"
         )
     scope = request.details.get("scope") or peer.full_address(request.sender)
     verdicts = _list_verdicts(signing, request.digest, scope)
     if approve and "deny" in verdicts:
         raise SomaError(
-            "this request was denied, and a denial is final; the requester must submit a new "
-            "request"
+            "this approval was denied, and a denial is final; its author must ask again"
         )
     if ("approve" if approve else "deny") in verdicts:
         signing.restore_missing()

@@ -150,7 +150,7 @@ def _describe_unversioned(body: Revocation | Order | Decision) -> str:
     if isinstance(body, Decision):
         verb = "approves" if body.decision == "approve" else "denies"
         until = "" if body.until is None else f" until {_format_expiry(body.until)}"
-        return f"{verb} the request with the hash {body.subject}{until} for {target}"
+        return f"{verb} the item with the hash {body.subject}{until} for {target}"
     duration = f" ({format_exact_duration(body.duration_ms)})" if body.duration_ms else ""
     lifts = "".join(f"; lifts the order {digest[:8]}" for digest in body.lifts)
     return f"{body.order}s {target}{duration}{lifts}"

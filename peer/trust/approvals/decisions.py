@@ -24,7 +24,7 @@ from soma_protocol.records import replace
 
 MIN_ID_CHARS = 4
 _WITHHELD = "(only the user can read it)"
-_OUTDATED = "this content is no longer requested; list the current requests with `peer approve`"
+_OUTDATED = "this content no longer needs approval; list the open ones with `peer approve`"
 
 
 def list_approvals(peer: LocalPeer) -> list[Approval]:
@@ -88,12 +88,12 @@ def find_approval(peer: LocalPeer, id: str) -> Approval:
         choices = ", ".join(
             f"{(each.message_id or each.id)[:8]} from {each.sender}" for each in matches
         )
-        raise UsageError(f"{id} matches several requests; use one of these ids: {choices}")
+        raise UsageError(f"{id} matches several approvals; use one of these ids: {choices}")
     if not matches:
         raise NotFoundError(
-            f"no request has the ID {one_line(id, 40)}; "
+            f"no approval has the ID {one_line(id, 40)}; "
             "it may be decided already, have changed or not have arrived",
-            "run `peer tick`, and list the current requests with `peer approve`",
+            "run `peer tick`, and list the current approvals with `peer approve`",
         )
     return matches[0]
 
@@ -120,7 +120,7 @@ def decide(
         UsageError: The request needs a steward's signature, can only be denied, or can only be
             approved once.
     """
-    require_user(peer.caller, "decide a request for approval")
+    require_user(peer.caller, "decide an approval")
     with lock_decisions(peer):
         return apply_decision(peer, approval, approve=approve, reason=reason, always=always)
 
@@ -143,7 +143,7 @@ def apply_decision(
     if approve and approval.obstacle:
         raise UsageError(approval.obstacle)
     if always and not (approve and approval.details.get("lasting")):
-        raise UsageError("this request does not offer --always; leave that out")
+        raise UsageError("this approval does not offer --always; leave that out")
     decided = replace(
         approval,
         state="approved" if approve else "denied",

@@ -75,7 +75,7 @@ class ApprovalKind:
 
 
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
-REMOTE_KIND = "remote"  # A copy of a request that is open on another machine of the user.
+REMOTE_KIND = "remote"  # A copy of an approval that is open on another machine of the user.
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
@@ -152,7 +152,7 @@ def store_decision(peer: LocalPeer, approval: Approval) -> None:
     Raises:
         HumanNeededError: The caller is an agent.
     """
-    require_user(peer.caller, "decide a request for approval")
+    require_user(peer.caller, "decide an approval")
     with peer.home.db.atomic(durable=True):
         for state in ("approved", "denied"):
             peer.home[ApprovalStore].delete(

@@ -110,7 +110,7 @@ def _add_content(peer: LocalPeer, approval: Approval, author: str, item: Item | 
     return replace(
         approval,
         sender=sender,
-        summary=f"{sender} requests approval to {action}",
+        summary=f"{sender} asks for approval to {action}",
         text=_quote_item(item) if item else "",
         notes=tuple(notes),
     )

@@ -55,7 +55,7 @@ def find_refusal_reason(peer: LocalPeer, item: Item) -> str | None:
     """Return the reason why approval cannot be requested for an item, or None if it can."""
     if len(item.data) > limits.approval_bytes_max:
         return (
-            f"items over {limits.approval_bytes_max} bytes are too large for an approval request; "
+            f"items over {limits.approval_bytes_max} bytes are too large for an approval; "
             "shorten the text"
         )
     if is_approval_queue_full(peer):
@@ -159,7 +159,7 @@ def send_to_stewards(peer: LocalPeer) -> None:
         peer,
         "no_mailbox",
         0 if auth.mailboxes or auth.is_mailbox else len(approvals),
-        "waiting for approval, but no steward has a peer in this cluster to receive the request",
+        "waiting for approval, but no steward has a peer in this cluster to receive it",
         "a steward must join as a peer and be admitted with `peer member admit NAME --steward`",
     )
 
@@ -169,7 +169,7 @@ def _send_withdrawals(peer: LocalPeer) -> None:
     for approval in peer.home[ApprovalStore].list_unreported():
         body = Escalation(
             key=f"request:{approval.details['audience']}:{approval.id}",
-            text=f"the approval request {approval.id[:8]} is withdrawn and needs no decision",
+            text=f"the approval {approval.id[:8]} is withdrawn and needs no decision",
             severity="info",
             resolved=True,
         )
@@ -191,7 +191,7 @@ def _report_unanswered(peer: LocalPeer) -> None:
         "stale_approvals",
         sum(approval.details["due_ms"] <= stale_ms for approval in approvals),
         "still waiting for approval after a day",
-        "a steward must run `peer steward approvals`, and approve or deny each request",
+        "a steward must run `peer steward approvals`, and approve or deny each one",
     )
 
 
@@ -231,7 +231,7 @@ def expire_approvals(peer: LocalPeer) -> None:
     for approval in filterfalse(_is_suspended, peer.home[ApprovalStore].list_open()):
         if not _close_if_obsolete(peer, approval) and approval.details["due_ms"] <= peer.age_ms:
             close_approval(peer, approval, "expired")
-            _report_rejection(peer, approval, "the approval request expired without a decision")
+            _report_rejection(peer, approval, "the approval expired without a decision")
 
 
 def _apply_decision(peer: LocalPeer, approval: Approval) -> None:

@@ -71,7 +71,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
     current = homes.get_task(core, task.id)
     reason = {
         "denied": "denied by a steward: no!",
-        "expired": "the approval request expired without a decision",
+        "expired": "the approval expired without a decision",
     }[end]
     assert (current.state, current.reason) == ("failed", reason)
     commands.retry_task(core, task.id)

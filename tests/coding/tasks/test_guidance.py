@@ -55,7 +55,7 @@ def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) ->
     peer.tick_all()
     peer("tick", *KAY)
     stdout = peer("inbox", *KAY).stdout
-    assert "requests approval to run this task" in stdout
+    assert "asks for approval to run this task" in stdout
     assert "echo one" in stdout
     assert "peer steward approvals" in stdout
 

@@ -147,7 +147,7 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
         assert (task.state, task.awaiting_approval) == ("waiting", 1)
         user_home.kay("tick", "--all")
         listing = user_home.kay("steward", "approvals", "--as", "kay").stdout
-        assert "core requests approval to run a task on its machine (shell)" in listing
+        assert "core asks for approval to run a task on its machine (shell)" in listing
         assert "echo made > made" in listing
         [row] = user_home.kay("steward", "approvals", "--as", "kay", "--json").json
         assert (

@@ -185,7 +185,7 @@ def rebase_tasks(peer: LocalPeer, id: Id = "", *, into: Branch = "") -> Result[l
     names = [peer.short_name(task.coordinator or peer.address) for task in firsts]
     lines = [
         f"{sanitize_line(name)} rebuilds the tasks on your {base}"
-        + (" once it receives this request" if task.pending_action else "")
+        + (" once it receives this command" if task.pending_action else "")
         for name, task in zip(names, firsts, strict=True)
     ]
     lines.append("follow them with `peer task list`" if firsts else idle)

@@ -82,7 +82,7 @@ def classify_failure(location: ForgeLocation, response: HttpResponse) -> ForgeEr
             f"{location.url} redirects to another address; if the repository has moved, use its "
             "new URL"
         )
-    return RefusedError(f"{server} refused the request ({reason})")
+    return RefusedError(f"{server} refused the call ({reason})")
 
 
 def read_message(response: HttpResponse) -> str:

@@ -174,9 +174,7 @@ class Conversation:
                 subject = f"images and attachments in {place}"
                 omissions.append(Omission("file", subject, "feedback is only text; describe them"))
             if comment.body and not rules.is_request(comment):
-                reason = (
-                    f"not a request; request changes, or start a comment with `{rules.COMMAND}`"
-                )
+                reason = f"no order; ask for changes, or start a comment with `{rules.COMMAND}`"
                 omissions.append(Omission("comment", place, reason))
             elif comment.body:
                 imported.append(comment)

@@ -35,7 +35,7 @@ Verdict = Literal["start", "keep", "untrusted", "used"]
 
 _REFUSALS = {
     "untrusted": "no trusted account added the label",
-    "used": "the label is left over from an earlier request",
+    "used": "the label is left over from an earlier task",
 }
 _RETRY = "then remove the label and add it again"
 _CLOSED = "the issue was closed"

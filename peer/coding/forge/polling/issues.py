@@ -131,7 +131,7 @@ def _import_issue(
     if not parts:
         raise UntrustedIssueError(
             f"no trusted account has written in issue {issue.number}",
-            "describe or quote the request in a comment",
+            "describe or quote the work in a comment",
         )
     text = "\n\n".join(filter(None, parts))
     while len(canonical.encode([text])) > _MAX_TEXT_BYTES:

@@ -65,7 +65,7 @@ def start(
     and otherwise this one. The same agent program continues if it can, unless it has reached its
     usage limit. Nothing is sent before you confirm, and your files stay as they are.
 
-    Inside a session, type `!peer handoff --yes`. It needs no model request.
+    Inside a session, type `!peer handoff --yes`. It needs no model call.
     """
     waiting = WaitOptions(validate_timeout(timeout), for_start=wait_start)
     if not text and " " in on:

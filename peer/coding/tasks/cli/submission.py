@@ -63,7 +63,7 @@ def describe_publication(task: TaskSummary) -> str:
     request = task.awaited_pull_request
     if request is None or request.is_behind:
         return ""
-    return request.url or f"pushed {request.branch}; open the request on your host's web site"
+    return request.url or f"pushed {request.branch}; open a pull request on your host's site"
 
 
 def print_run_details(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:

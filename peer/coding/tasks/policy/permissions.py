@@ -108,7 +108,7 @@ def authorize_task(
                 "a plan's tasks need the user's acceptance; put this in the plan"
             )
         if method == PLAN:
-            raise HumanNeededError("a task cannot request a plan; do the work in this task")
+            raise HumanNeededError("a task cannot ask for a plan; do the work in this task")
         if get_access_level(peer, parent) != "own":
             raise HumanNeededError(
                 "a task that involves an agent, another peer or a forge cannot add subtasks"
@@ -230,7 +230,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
         return ""
     if len(peer.home[ApprovalStore].list_open()) >= limits.held_tasks_max:
         # The remaining room is for local requests.
-        raise UsageError("too many requests are waiting for a steward's approval")
+        raise UsageError("too many tasks are waiting for a steward's approval")
     request_run_approval(peer, task, decision)
     return decision.rule
 
@@ -371,7 +371,7 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
     try:
         item = compose_automatic(peer, request)
     except ValueError as error:
-        raise UsageError(f"cannot request a steward's approval for this task: {error}") from error
+        raise UsageError(f"cannot ask a steward's approval for this task: {error}") from error
     if reason := signed.find_refusal_reason(peer, item):
         raise HumanNeededError(reason)
     signed.hold_for_approval(peer, item, peer.address, decision, subject=name)

@@ -70,7 +70,7 @@ def _route_message(peer: LocalPeer, item: Item) -> str | None:
         is_live = body.action in live_output.ACTIONS
         return (live_output.receive_event if is_live else _receive_event)(peer, item, body)
     assert isinstance(body, TaskRequest)
-    return "this kind is valid only inside an approval request"
+    return "this kind is valid only inside an approval"
 
 
 def _receive_copy(peer: LocalPeer, item: Item, body: TaskSubmission | TaskState) -> str | None:

@@ -52,7 +52,7 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
     # The queue may come from another peer, which need not have validated it.
     if any([*map(find_host_problem, config.hosts), *map(find_port_problem, config.ports)]):
         return AccessBlocker(
-            f"{CONFIG_FILE} requests an invalid host or port; correct it and submit again"
+            f"{CONFIG_FILE} names an invalid host or port; correct it and submit again"
         )
     if config.ports and not CAN_FORWARD_PORTS:
         return AccessBlocker(

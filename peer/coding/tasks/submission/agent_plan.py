@@ -67,7 +67,7 @@ def parse_agent_plan(
         with plan.locate_errors(name, "budget"):
             if 0 < limits.budget < max(options.budget, options.plan_budget):
                 limit = format_dollars(limits.budget)
-                raise UsageError(f"the budget is above the request's {limit}; lower or remove it")
+                raise UsageError(f"the budget is above the draft's {limit}; lower or remove it")
         for key in ("on", "squad", "reviewer"):
             with plan.locate_errors(name, key):
                 _check_destination(peer, key, getattr(options, key), limits, submitter)
@@ -149,7 +149,7 @@ def _check_destination(
     if key != "squad" and peer.full_address(name) == submitter:
         return
     if limits.private:
-        raise UsageError(f"a private request cannot involve further peers; remove `{key}`")
+        raise UsageError(f"a private plan cannot involve further peers; remove `{key}`")
     squads = {name} if key == "squad" else {*list_squads_of(peer, peer.full_address(name))}
     if squads.isdisjoint(list_squads_of(peer, submitter)):
         raise UsageError(f"{name[:40]!r} is outside the user's machines and team; remove `{key}`")

@@ -232,7 +232,7 @@ def _check_self_contained(plan: Plan, name: str) -> None:
     task = plan.tasks[name]
     with plan.locate_errors(name, "attach"):
         if task.files:
-            raise UsageError("every task gets the request's files and no others; remove `attach`")
+            raise UsageError("every task gets the draft's files and no others; remove `attach`")
     with plan.locate_errors(name, "after"):
         for other in task.after:
             if other not in plan.tasks:

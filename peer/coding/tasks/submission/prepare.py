@@ -270,7 +270,7 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
 def _validate_plan_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:
     """Raise UsageError if a task cannot draft a plan."""
     if prepared.plan:
-        raise UsageError("a plan cannot request another plan; use `peer task plan TEXT`")
+        raise UsageError("a plan cannot ask for another plan; use `peer task plan TEXT`")
     if not uses_agent(peer, PLAN):
         raise UsageError("the setting methods.plan hides the built-in method plan; rename it")
     if options.kind == "report":
@@ -325,9 +325,9 @@ def _check_request(peer: LocalPeer, prepared: PreparedTasks) -> None:
 def _validate_pull_request(peer: LocalPeer, options: TaskOptions, prepared: PreparedTasks) -> None:
     """Raise UsageError or HumanNeededError if a task's result cannot become a pull request."""
     if prepared.channel != "internal":
-        require_user(peer.caller, "request a pull request")
+        require_user(peer.caller, "open a pull request")
     if prepared.parent or prepared.channel == "agent":
-        raise HumanNeededError("only the user can request a pull request; remove --pr")
+        raise HumanNeededError("only the user can open a pull request; remove --pr")
     if not options.repo:
         raise UsageError("a pull request needs an agent and a repository", "add `--repo DIR`")
     for name in ("uncommitted", "every"):

@@ -38,7 +38,7 @@ def check_sleep_inhibitor(home: str, identities: Iterable[tuple[str, Identity]])
             f"`peer config set work.awake no{option}`",
         )
     else:
-        yield finding_ok("sleep", "the system accepts requests to stay awake during tasks")
+        yield finding_ok("sleep", "the system can be kept awake during tasks")
 
 
 def _inhibits_sleep(folder: str, identity: Identity) -> bool:

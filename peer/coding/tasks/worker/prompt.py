@@ -85,9 +85,9 @@ _REVIEW_CLOSING = (
     " say why, so that a person decides."
 )
 _PLAN = (
-    "Draft a plan for the request below; do not carry it out. If the user accepts the plan, other"
-    " agents do its tasks. Each gets its own text, the request's files and the work of its"
-    " predecessors, but not the request. Every change that you make to a file is discarded."
+    "Draft a plan for the job below; do not carry it out. If the user accepts the plan, other"
+    " agents do its tasks. Each gets its own text, the job's files and the work of its"
+    " predecessors, but not the job. Every change that you make to a file is discarded."
 )
 _PLAN_FORMAT = f"""The plan is TOML, with one table for each task:
 

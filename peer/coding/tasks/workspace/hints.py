@@ -196,7 +196,7 @@ def _suggest_config_line(
     creation = " (`peer task init` creates it)" if config.detected else ""
     return (
         f"to allow it, commit `{line}` in {CONFIG_FILE}{creation}, then run `peer task rebase` and "
-        "approve the request that `peer approve` lists"
+        "approve what `peer approve` lists"
     )
 
 

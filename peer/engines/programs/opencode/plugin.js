@@ -47,7 +47,7 @@ function runHook(event, payload) {
 /** Return the data of a response from opencode's client, which reports errors as values. */
 async function unwrap(request) {
   const { data, error } = await request
-  if (error) throw new Error(`opencode refused the request: ${error.name ?? "unknown error"}`)
+  if (error) throw new Error(`opencode refused the call: ${error.name ?? "unknown error"}`)
   return data
 }
 

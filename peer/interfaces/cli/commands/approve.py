@@ -1,4 +1,4 @@
-"""`peer approve`: list, approve and deny requests of every kind."""
+"""`peer approve`: list and decide approvals of every kind."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ PREVIEW_LINES = 6
     ],
 )
 @click.argument("id", required=False)
-@click.option("--all", "include_all", is_flag=True, help="Also list decided and expired requests")
-@click.option("--always", is_flag=True, help="Approve for good, if the request offers that")
-@click.option("--deny", is_flag=True, help="Deny the request, or revoke its approval")
+@click.option("--all", "include_all", is_flag=True, help="Also list decided and expired approvals")
+@click.option("--always", is_flag=True, help="Approve for good, if that is offered")
+@click.option("--deny", is_flag=True, help="Deny it, or revoke an earlier approval")
 @reason_option("The reason for a denial")
 @passphrase_option
 def command(
@@ -52,9 +52,9 @@ def command(
     reason: str,
     passphrase_file: str | None,
 ) -> None:
-    """List the requests that wait for a decision, or approve the request ID.
+    """List the approvals that wait for a decision, or approve ID.
 
-    A decision covers exactly the content that the list shows. If that changes, the request gets a
+    A decision covers exactly the content that the list shows. If that changes, the approval gets a
     new ID.
     """
     peer = invocation.open_context()
@@ -66,13 +66,13 @@ def command(
         approval = find_approval(peer, id.lower())
         run_decision(invocation, peer, approval, not deny, reason, passphrase_file, always=always)
     elif deny or reason or always:
-        raise UsageError("this option needs the ID of a request; `peer approve` lists them")
+        raise UsageError("this option needs the ID of an approval; `peer approve` lists them")
     else:
         print_approvals(invocation, peer, include_all=include_all)
 
 
 def print_approvals(invocation: Invocation, peer: LocalPeer, *, include_all: bool) -> None:
-    """Print the open and invalid requests, or all."""
+    """Print the open and invalid approvals, or all."""
     states = ("open", "invalid")
     approvals = [each for each in describe_approvals(peer) if include_all or each.state in states]
 
@@ -97,7 +97,7 @@ def print_approvals(invocation: Invocation, peer: LocalPeer, *, include_all: boo
 
 
 def format_approval(approval: Approval, *, is_preview: bool = False) -> Iterator[str]:
-    """Yield a request with its content, of which `is_preview` keeps only the first lines."""
+    """Yield an approval with its content, of which `is_preview` keeps only the first lines."""
     state = output.bold(approval.state) if approval.state == "open" else approval.state
     yield f"{output.bold(format_id(approval))}  {state}  {output.sanitize_line(approval.summary)}"
     if approval.text:
@@ -122,11 +122,11 @@ def run_decision(
     *,
     always: bool = False,
 ) -> None:
-    """Decide a request and print the outcome. A steward is shown it first, and signs.
+    """Decide an approval and print the outcome. A steward is shown it first, and signs.
 
     Args:
         invocation: Selects the steward and the output format.
-        peer: The peer that has the request.
+        peer: The peer that has the approval.
         approval: The result of `find_approval`.
         approve: True to approve, False to deny.
         reason: The explanation of a denial.
@@ -134,7 +134,7 @@ def run_decision(
         always: Approve for good.
 
     Raises:
-        HumanNeededError: The request needs a steward, and `peer` is not a steward's mailbox.
+        HumanNeededError: The approval needs a steward, and `peer` is not a steward's mailbox.
     """
     reason = parse_line(reason, "the reason")
     if approval.decider == "user" or always:

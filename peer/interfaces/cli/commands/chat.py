@@ -19,7 +19,7 @@ from soma_protocol.errors import UsageError
 def command(invocation: Invocation, name: str) -> None:
     """Talk to your agent NAME, on this machine or another.
 
-    You see its steps, and answer its questions and requests in place. /help lists the commands.
+    You see its steps, and answer its questions and approvals in place. /help lists the commands.
     Ctrl-C offers to cancel the turn, and Ctrl-D leaves it running.
 
     Without a terminal, or with --json, each line of stdin is a message that waits for its answer.

@@ -150,7 +150,7 @@ class GitHubClient:
         if is_forbidden and any(phrase in message.lower() for phrase in _BAD_TOKEN_PHRASES):
             return self._build_bad_token(message)
         if status == HTTPStatus.UNPROCESSABLE_ENTITY:
-            return RefusedError(f"{self._location.server_url} refused the request ({message})")
+            return RefusedError(f"{self._location.server_url} refused the call ({message})")
         return rest.classify_failure(self._location, response)
 
     def _classify_query_failure(self, response: HttpResponse, error: Json) -> ForgeError:

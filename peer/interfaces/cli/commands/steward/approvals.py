@@ -19,23 +19,23 @@ from soma_protocol.errors import NotFoundError
 
 @group.command(
     "approvals",
-    short_help="List the requests that wait for a decision.",
+    short_help="List the approvals that wait for a decision.",
     callers=("agent",),
     examples=["peer steward approvals", "peer steward approvals --all"],
 )
-@click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
+@click.option("--all", "include_all", is_flag=True, help="Include decided and expired approvals")
 def list_approvals(invocation: Invocation, include_all: bool) -> None:
-    """List the requests that wait for a decision, as `peer approve` does.
+    """List the approvals that wait for a decision, as `peer approve` does.
 
-    A steward sees the requests received by the last tick of their own peer. Any other peer sees its
-    own requests.
+    A steward sees those received by the last tick of their own peer. Any other peer sees its
+    own approvals.
     """
     print_approvals(invocation, invocation.open_context(), include_all=include_all)
 
 
 @group.command(
     "approve",
-    short_help="As a steward, approve one request.",
+    short_help="As a steward, approve one item.",
     examples=["peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"],
 )
 @click.argument("id", type=parse_id)
@@ -43,7 +43,7 @@ def list_approvals(invocation: Invocation, include_all: bool) -> None:
 def approve_item(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
     """Run `peer approve ID` as the steward's peer, whichever peer is the default.
 
-    The request is shown first. The approval covers exactly that text, sender and recipients, for 7
+    Its content is shown first. The approval covers exactly that text, sender and recipients, for 7
     days. The peer sends the item at its next tick.
     """
     mailbox = _open_mailbox(invocation)
@@ -55,7 +55,7 @@ def approve_item(invocation: Invocation, id: str, passphrase_file: str | None) -
 @reason_option("The reason, visible to all members")
 @passphrase_option
 def deny_item(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
-    """Deny a request, or veto an item.
+    """Deny an approval, or veto an item.
 
     This runs `peer approve ID --deny` as the steward's peer. The peer is given the reason and
     does not send the item, even if it was approved, unless it has already been sent.
@@ -69,7 +69,7 @@ def _open_mailbox(invocation: Invocation) -> LocalPeer:
         steward = invocation.steward()[1]
         join_command = f"peer join {quote_argument(steward.share)} --name {steward.name}"
         raise NotFoundError(
-            f"steward {steward.name} has no peer in this home to receive requests; run "
+            f"steward {steward.name} has no peer in this home to receive approvals; run "
             f"`{join_command}`, then `peer member admit {steward.name} --steward`"
         )
     return Peer(*identity, exit_on_hang=True).local
