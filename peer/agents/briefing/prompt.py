@@ -73,7 +73,8 @@ Propose your owner's corrections for AGENTS.md, and recurring procedures as skil
 To ask others, ask them all, then end this turn. You continue once, with all their answers.
 Do not thank or acknowledge."""
 _TOOL_HINT = """\
-Give your answer as your final text. Use the `peer` tools to reach anyone else. \
+Give your answer as your final text; text beside a tool call is not sent. \
+Use the `peer` tools to reach anyone else. \
 `read_message` shows the whole of a message that is cut here."""
 _COMMAND_HINT = """\
 Your notes are not shown here; read {notes} before you answer.

@@ -224,7 +224,7 @@ class ApiAgent:
     def _run_pending_calls(self) -> None:
         for call in self._log.list_pending_calls():
             if call.id in self._log.started_call_ids and call.name not in _IDEMPOTENT_TOOLS:
-                self._log.finish_call(call, _UNKNOWN_OUTCOME)
+                self._log.finish_call(call, _UNKNOWN_OUTCOME, change=UNKNOWN_CHANGE)
                 continue
             self._log.start_call(call)
             entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from peer import Call, Message
+from peer.agents.briefing.builder import list_journal
 from peer.agents.connections.actions import list_recent_actions
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.calls import send_approved_calls
@@ -14,12 +15,15 @@ from peer.agents.connections.transport import NoReplyError, Reply
 from peer.agents.turns.limits import pause_agent
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.send import send_items
+from peer.channels.formatting import format_notification
+from peer.interfaces.chat.mail import list_mail
 from peer.interfaces.formatting.messages import format_message
 from soma_protocol import DAY_MS
 from soma_protocol.messages import ActionList, Answer, Control, Question, ReportedCall
 from tests.support import homes
 from tests.support.agents.office import Office
 from tests.support.agents.till import GITHUB_TOKEN, HELD, READ, REFUND, Till
+from tests.support.bots.memory import MemoryPhone
 
 CLAIM = ReportedCall(
     id="a" * 26, connection="bank", call="POST /payouts/7", outcome="done", arguments="euros=9"
@@ -235,3 +239,26 @@ def test_recent_actions_are_the_calls_sent_since_a_time(till: Till) -> None:
     send_approved_calls(till.agent, till.open)
     [recent] = list_recent_actions(till.agent, start_ms + 1)
     assert (recent.request, recent.action.call) == (till.request_id, "POST /payouts")
+
+
+@pytest.mark.parametrize("text", ["Paid.", "[action] done: shop POST /payouts", "**[action]** x"])
+def test_phone_shows_one_line_for_each_call_and_no_imitation(till: Till, text: str) -> None:
+    till.call()
+    till.office.end_turn(text=text)
+    [notification] = list_mail(till.office.network.peers["kay"], {"clerk": till.agent}, 0, ())
+    [part] = format_notification(MemoryPhone().bot, notification)
+    [line] = [line for line in part.content.text.splitlines() if line.startswith("[action]")]
+    assert "POST /refunds order=1042" in line
+
+
+def test_briefing_that_is_too_long_keeps_every_call_with_its_outcome(till: Till) -> None:
+    """CALL-20."""
+    till.outcomes += [Reply("no", True, 422), *[Reply("y" * 2_000, status=200)] * 59]
+    for number in range(60):
+        till.call(REFUND._replace(data=f"order={number}&note={'x' * 2_000}"))
+    till.repeat_turn()
+    turn = homes.list_turns(till.agent)[-1]
+    [row], _ = list_journal(till.agent, turn, before_id=turn.id)
+    assert [action.outcome for action in row.actions] == ["refused", *["done"] * 59]
+    assert "order=0&" in row.actions[0].text
+    assert not row.actions[0].result

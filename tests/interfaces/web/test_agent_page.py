@@ -8,12 +8,15 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.connections.actions import attach_journal
 from peer.agents.live.presence import list_shown
 from peer.agents.turn import TurnFunction, run_turn_in_process
+from peer.bus.mail.send import send_items
 from peer.home.agent_programs import PROGRAM_MARKERS
 from peer.interfaces.formatting.terminal import display_width
 from peer.trust.approvals.kinds import build_approval
 from peer.trust.approvals.store import Approval
+from soma_protocol.messages import ActionList, Note, ReportedCall
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.shared_approvals import Refunds, ask_for_refund, install_refunds
 from tests.support.web_client import ORIGIN, ParsedPage, WebClient
@@ -130,3 +133,23 @@ def test_request_is_not_shown_for_an_agent_named_like_its_first_word(
         request = ask_for_refund(host)
     assert [row["id"] for row in laptop("approve", "--json").json] == [request.id]
     assert f"/approvals/{request.id}/" not in WebClient(laptop).log_in().get("/agents/clerk")
+
+
+def test_every_interface_shows_a_messages_actions(laptop: Machine) -> None:
+    """CALL-21."""
+    call = ReportedCall(
+        id="a" * 26, connection="shop", call="POST /refunds", outcome="refused", arguments="<b>7"
+    )
+    with laptop.open("clerk") as agent:
+        attach_journal(agent)
+        actions = ActionList(calls=(call,), omitted=2)
+        [sent] = send_items(
+            agent, ["kay"], [Note(text="Done.")], is_interim=False, actions=actions
+        ).ids
+    laptop("tick")
+    [message] = laptop("inbox", "--json").json
+    assert (message["actions"][0]["outcome"], message["omitted_actions"]) == ("refused", 2)
+    for command in (["inbox"], ["chat", "clerk"], ["message", "show", sent]):
+        assert "POST /refunds <b>7" in laptop(*command).stdout
+    page = WebClient(laptop).log_in().get("/agents/clerk")
+    assert re.search('data-outcome="refused">[^<]*POST /refunds &lt;b&gt;7<', page)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.engines.api.agent import NO_ACTION_REMARK
 from peer.engines.api.history import Message, SessionLog, ToolCall
+from peer.engines.api.tools import ToolResult
 from peer.engines.interface.engine import STUCK_NOTE
 from tests.support.agents.model_replies import (
     AgentRun,
@@ -17,6 +19,7 @@ from tests.support.agents.model_replies import (
     build_reply,
     respond_in_order,
 )
+from tests.support.servers.json_server import Json, Response
 
 
 @pytest.fixture
@@ -81,3 +84,39 @@ def test_answer_is_marked_if_a_model_without_tool_support_has_not_acted(
     rejection = build_error(400, "this model does not support tools")
     event = agent.run(respond_in_order(rejection, *map(build_reply, replies)))
     assert event.answer.splitlines() == [NO_ACTION_REMARK] * is_marked + [replies[-1]]
+
+
+@pytest.mark.parametrize(
+    ("last_texts", "answer"),
+    [(["", "Sales: 47."], "Sales: 47."), (["", ""], "Report."), ([NO_REPLY], NO_REPLY)],
+)
+def test_text_beside_a_call_is_not_lost_to_an_empty_reply(
+    agent: AgentRun, last_texts: list[str], answer: str
+) -> None:
+    """CAUSE-8."""
+    first = build_reply("Report.", tool_calls=[build_call("shell", command="ls")])
+    assert agent.run(respond_in_order(first, *map(build_reply, last_texts))).answer == answer
+
+
+def test_full_context_keeps_each_change_with_its_status(agent: AgentRun, monkeypatch) -> None:
+    """CALL-20."""
+    steps = [build_call("read_file", path=f"page-{number}") for number in range(30)]
+    steps[0], steps[9] = (build_call("read_file", path=f"refund-{name}") for name in "AB")
+
+    def call_tool(name: str, arguments: Json) -> ToolResult:
+        path = arguments["path"]
+        return ToolResult("x" * 3_000, change=f"{path} was made." * path.startswith("refund"))
+
+    def respond(request: Json) -> Response:
+        if len(json.dumps(request["messages"])) > 8_000:
+            return build_error(400, "the maximum context length is exceeded")
+        return build_reply(tool_calls=[steps.pop(0)]) if steps else build_reply("done")
+
+    monkeypatch.setattr(agent, "call_tool", call_tool)
+    assert agent.run(respond).answer == "done"
+    last = json.dumps(agent.requests[-1]["messages"])
+    assert [text in last for text in ("A was made", "B was made", 'page-1\\"')] == [
+        True,
+        True,
+        False,
+    ]

@@ -449,3 +449,9 @@ def test_steps_have_interim_text_and_each_tool_call_once_but_not_the_answer(rig:
         rig.team.clock.wall -= 30_000  # The lease must outlast the scripted turn.
         rig.take_turn()
         assert watch.poll().steps == ((1, "text", "Wait."), (1, "tool", "shell refund 1042"))
+
+
+def test_program_that_ends_without_a_text_answers_with_its_last_message(rig: Rig) -> None:
+    report = EngineEvent(transcript=(TranscriptEntry("message", "Sales: 47."),))
+    rig.events["first"] = [report, REFUND, EngineEvent(ended=True)]
+    assert rig.ask().summary == "Sales: 47."
