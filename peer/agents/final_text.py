@@ -153,8 +153,9 @@ def queue_report(peer: LocalPeer, request_id: str, report: Report, text: str) ->
     owner = find_owner(peer)
     if evaluate_policy(peer, Note.kind, owner).verdict in ("approve", "forbidden"):
         return
-    note = compose_automatic(peer, Note(text=f"{text} See `peer request show {request_id[:8]}`."))
-    item = build_item(replace(note.head, actions=report.build_list()), note.body)
+    note = Note(text=f"{text}\nSee `peer request show {request_id[:8]}`.")
+    head = compose_automatic(peer, note).head
+    item = build_item(replace(head, actions=report.build_list()), note)
     peer.home.sent.add([item], owner, peer.clock.wall_ms())
     report.record(peer)
 

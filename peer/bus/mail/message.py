@@ -45,11 +45,12 @@ class MessageAction(TypedRow):
     def describe(self) -> str:
         """Return one printable line, which has all that matters before any text of a model."""
         status = self.outcome
-        status += (
-            f" according to {one_line(self.claimed_by, _MAX_NAME_CHARS)}" if self.claimed_by else ""
-        )
-        details = [self.remark, self.agent != self.claimed_by and self.agent and f"by {self.agent}"]
-        status += f" ({', '.join(filter(None, details))})" if any(details) else ""
+        details = [self.remark] if self.remark else []
+        if self.claimed_by:
+            status += f" according to {one_line(self.claimed_by, _MAX_NAME_CHARS)}"
+        if self.agent and self.agent != self.claimed_by:
+            details.append(f"by {self.agent}")
+        status += f" ({', '.join(details)})" if details else ""
         line = f"{status}: {self.connection} {self.call} {self.arguments or ''}"
         return one_line(line, _MAX_ACTION_CHARS)
 

@@ -100,6 +100,7 @@ def test_call_is_listed_again_only_when_its_outcome_has_changed(till: Till) -> N
 
 
 def test_reply_by_tool_lists_the_calls_and_a_silent_end_lists_the_rest(till: Till) -> None:
+    """CALL-21, FORMAT-230."""
     till.call()
     till.office.send("ben", "I have refunded it.")
     till.office.send("kay", "Refunded.")
