@@ -9,9 +9,14 @@ from typing import Any
 
 import pytest
 
+from peer import Turn
+from peer.agents.connections.actions import list_recent_actions, prepare_report
+from peer.agents.connections.store import StoredCall
 from peer.agents.replication.copies import open_copy
 from peer.agents.replication.send import send_copies
 from peer.agents.snapshots import transfer
+from peer.agents.status import open_agent_records
+from peer.interfaces.conversation import list_conversation
 from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
@@ -109,3 +114,21 @@ def test_trace_marks_a_copy_that_is_behind_or_malformed(shop: Shop) -> None:
     web = WebClient(shop.laptop).log_in()
     for path in ("/", "/requests", f"/requests/{asked}", "/agents/clerk"):
         assert QUESTION in web.get(path)
+
+
+def test_copy_has_the_recent_actions_and_those_that_are_reported(shop: Shop) -> None:
+    """CALL-21."""
+
+    def refund(turn: Turn) -> str:
+        call = StoredCall("a" * 26, 1, 1, "shop", "POST", "/refunds", "7", "", 1, "done")
+        homes.save_call(shop.agent, call._replace(send_count=1, changed_at=5))
+        return "Done."
+
+    shop.ask("Refund it.", refund)
+    shop.tick()
+    with open_agent_records(shop.kay, "clerk") as copy:
+        assert copy is not None
+        [recent] = list_recent_actions(copy, 5)
+        assert not prepare_report(copy, recent.request, shop.kay.address).entries
+    [action] = list_conversation(shop.kay, "clerk")[-1].actions
+    assert action == recent.action
