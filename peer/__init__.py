@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from peer.agents import turn
     from peer.agents.briefing.models import JournalTurn as JournalTurn
+    from peer.agents.briefing.models import OpenRequest as OpenRequest
     from peer.agents.briefing.models import RecentTurn as RecentTurn
     from peer.agents.briefing.models import SentItem as SentItem
     from peer.agents.briefing.models import Teammate as Teammate
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
     from peer.agents.connections.transport import Call as Call
     from peer.agents.journal.descriptions import JournalAction as JournalAction
     from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
+    from peer.agents.requests.summaries import RequestSummary as RequestSummary
+    from peer.agents.requests.summaries import Wait as Wait
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.snapshots.changes import FileNotice as FileNotice
     from peer.agents.status import AgentSummary as AgentSummary
@@ -82,11 +85,13 @@ _MODULES = {
     "peer.agents.journal.descriptions": ("JournalAction", "QuotedMessage"),
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
+    "peer.agents.requests.summaries": ("RequestSummary", "Wait"),
     "peer.agents.status": ("AgentSummary",),
     "peer.agents.snapshots.changes": ("FileNotice",),
     "peer.agents.turn": ("SearchResult", "Turn"),
     "peer.agents.briefing.models": (
         "JournalTurn",
+        "OpenRequest",
         "RecentTurn",
         "SentItem",
         "Teammate",

@@ -1,0 +1,130 @@
+"""An idle tick and `peer request list` in a team of five, with few requests and with many."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+from benchmarks.agents import Machine
+from benchmarks.measure import Target, compare, measure
+from peer import Peer, Turn
+from peer.agents.connections.calls import open_transport
+from peer.agents.requests.board import load_board
+from peer.agents.runner import lifecycle
+from peer.agents.turn import run_turn_in_process
+from peer.agents.turns.store import TurnResult
+from peer.bus.mail.send import send_items
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.phases import run_tick
+from soma_protocol import DAY_MS
+from soma_protocol.messages import Question
+
+ROUNDS = 15
+AGENTS = tuple(f"agent{number}" for number in range(5))
+SIZES = {"10 and 2": (10, 2), "10,000 and 200": (10_000, 200)}  # Finished and waiting.
+FEW, MANY = SIZES
+BOUND = 1.5
+DAILY_REQUESTS = 25  # For each agent, so that the large history spans 80 days.
+CONNECTION = '[connections.shop]\nurl = "http://127.0.0.1:9"\n'
+TARGETS = (
+    f"with {MANY} finished and waiting requests, an idle tick and `peer request list` take at most"
+    f" {BOUND} times as long as with {FEW}",
+)
+
+
+def _wait(turn: Turn) -> str | None:
+    """Leave a request waiting for an approval, a reminder, a person or another agent."""
+    kind, _, number = turn.messages[0].text.partition(" ")
+    if kind == "approval":
+        turn.call("shop", "POST", "/refunds", data=f"order={number}")
+    elif kind == "reminder":
+        turn.add_routine(f"Chase order {number}.", at="3d")
+    elif kind == "person":
+        turn.ask("kay", f"Which price has order {number}?")
+    else:
+        turn.ask(AGENTS[AGENTS.index(turn.agent) - 1], f"approval {number}")
+    return None
+
+
+def _list_waiting_texts(count: int) -> Iterator[str]:
+    """Yield the messages for a number of waiting requests, of which `child` makes two."""
+    kinds = ("approval", "reminder", "child", "person")
+    number = 0
+    while count > 0:
+        kind = kinds[number % len(kinds)]
+        yield f"{kind} {number}"
+        count, number = count - 1 - (kind == "child"), number + 1
+
+
+def _ask(host: LocalPeer, name: str, texts: list[str]) -> None:
+    if texts:
+        send_items(host, [name], [Question(text=text) for text in texts])
+
+
+def _finish_requests(host: LocalPeer, agent: LocalPeer, count: int) -> None:
+    """Let an agent answer questions, and date each day's batch back by a further day."""
+    for start in range(0, count, DAILY_REQUESTS):
+        numbers = range(start, min(start + DAILY_REQUESTS, count))
+        _ask(host, agent.name, [f"What is the state of order {number}?" for number in numbers])
+        run_tick(agent)
+        while turn := lifecycle.begin_turn(agent):
+            lifecycle.end_turn(agent, turn.id, TurnResult(text=f"Order {turn.id} has shipped."))
+        run_tick(agent)
+        run_tick(host)
+        with agent.home.transaction():
+            agent.home.db.write(
+                "UPDATE turn SET started_at = started_at - ?1, ended_at = ended_at - ?1", DAY_MS
+            )
+    with host.home.transaction():
+        unread = host.home.messages.list_inbox(include_read=False, limit=count)
+        host.home.messages.mark_read([each.row_id for each in unread], host.clock.wall_ms())
+
+
+def _build_team(top: Path, finished: int, waiting: int) -> Machine:
+    top.mkdir()
+    machine = Machine(top, 0, "")
+    for name in AGENTS:
+        (top / name).mkdir()
+        (top / name / "agent.toml").write_text(CONNECTION)
+        options = ("--run", "true", "--max-turns", "1000", "--yes")
+        machine.run("agent", "add", name, str(top / name), *options)
+    machine.run("tick")
+    with ExitStack() as stack:
+        stack.enter_context(patch("peer.agents.runner.launcher.start_turn"))
+        stack.enter_context(patch.dict(os.environ, machine.environment, clear=True))
+        peers = [stack.enter_context(Peer.open(name=name)) for name in ("kay", *AGENTS)]
+        host, *agents = (peer.local for peer in peers)
+        texts = list(_list_waiting_texts(waiting))
+        for number, agent in enumerate(agents):
+            _finish_requests(host, agent, finished // len(agents))
+            _ask(host, agent.name, texts[number :: len(agents)])
+        for agent in agents * 3:
+            run_tick(agent)
+            opener = partial(open_transport, agent, host)
+            while run_turn_in_process(agent, _wait, Peer.from_local, opener):
+                pass
+            run_tick(agent)
+        states = [request.state for request in load_board(host, include_finished=True).requests]
+        assert (states.count("done"), states.count("waiting")) == (finished, waiting)
+    for _ in range(3):
+        machine.run("tick")
+    return machine
+
+
+def run(rounds: int) -> None:
+    """Print the times of both commands, each as a whole process with its output."""
+    with tempfile.TemporaryDirectory(prefix="requests-") as top:
+        machines = {
+            label: _build_team(Path(top, str(size[0])), *size) for label, size in SIZES.items()
+        }
+        for command in (("tick",), ("request", "list")):
+            trials = {
+                label: partial(measure, partial(machine.run, *command))
+                for label, machine in machines.items()
+            }
+            compare(f"peer {' '.join(command)}", FEW, trials, [Target(MANY, at_most=BOUND)], rounds)
