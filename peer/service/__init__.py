@@ -4,6 +4,5 @@ tick        One round of receiving, processing and sending, for a peer and those
 scheduling  The scheduled job, on cron, systemd, launchd or Windows, and the service's start.
 daemon      The service, which ticks as soon as something changes.
 doctor      The checks of `peer doctor`.
-migration   The conversion of a home from version 0.5.
 hooks       The places at which these, setup and removal call extensions.
 """

@@ -75,18 +75,6 @@ class ServiceHooks:
         """Do the part of a setting's change that cannot wait for a tick, and return any notes."""
         return ()
 
-    def migrate(self, peer: LocalPeer, agents: Sequence[LocalPeer]) -> Iterable[str]:
-        """Convert the previous release's rows, and return a sentence on each change of behaviour.
-
-        Args:
-            peer: A peer that is no agent. Its database has the new schema, and an open transaction.
-            agents: Its converted agents, which must only be read.
-        """
-        return ()
-
-    def migrate_agent(self, agent: LocalPeer, host: LocalPeer) -> None:
-        """Convert an agent's rows of the previous release. Its host must only be read."""
-
     def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
         """Return sentences on what else an invited machine or colleague will be able to do."""
         return ()

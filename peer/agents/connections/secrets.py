@@ -1,7 +1,7 @@
 """Store the secrets of an agent's connections, fill them into templates, and mask them.
 
-Each secret is a private file beside the agent's key. No agent may read such files, and the copy of
-the database that precedes a migration does not include them. They go when the agent is removed.
+Each secret is a private file beside the agent's key. No agent may read such files, and no copy of
+the database includes them. They go when the agent is removed.
 
 A template is a value in the owner's `agent.toml`, which names a secret as `${KEY}`. Any other key,
 such as `oauth:mail`, is for this program's own use: it is masked, but no template can name it.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import glob
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -61,16 +61,6 @@ class CodingServiceHooks(ServiceHooks):
         yield from check_sleep_inhibitor(
             home, [entry for entry in identities if not find_host_folder(entry[0])]
         )
-
-    def migrate(self, peer: LocalPeer, agents: Sequence[LocalPeer]) -> Iterable[str]:
-        from peer.coding.tasks.turns.migration import migrate_tasks
-
-        return migrate_tasks(peer, agents)
-
-    def migrate_agent(self, agent: LocalPeer, host: LocalPeer) -> None:
-        from peer.coding.tasks.turns.migration import record_tasks
-
-        record_tasks(agent, host)
 
     def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
         yield "It can wake your sessions, run your tasks with their code, and give you tasks."

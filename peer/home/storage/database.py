@@ -24,7 +24,7 @@ from peer.home.storage.reserve import make_room, release_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
-SCHEMA_VERSION = 22  # Stored as SQLite's `user_version`.
+SCHEMA_VERSION = 23  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 _SELECT_SCRIPTS_STAMP = "SELECT value FROM key_value WHERE name = 'extension_tables'"
 # The key that is set until erasures have reached the extensions that were absent at the time.
@@ -389,10 +389,10 @@ class Database:
 
     def _ensure_schema(self, version: int) -> None:
         """Create the tables of a new database, and refuse that of another version."""
-        if 0 < version < SCHEMA_VERSION:  # `peer.service.migration` runs before this.
+        if 0 < version < SCHEMA_VERSION:
             raise HomeError(
-                f"{self.path} was written by an earlier version",
-                "run `peer status`; if it is from a backup, first restore its identity.json too",
+                f"{self.path} was written by an earlier version, and was left unchanged",
+                "use the version that wrote it",
             )
         if version > SCHEMA_VERSION:
             raise HomeError(

@@ -1,4 +1,4 @@
-"""The files of versions 0.1 to 0.3 are refused and left unchanged."""
+"""The files of earlier releases are refused and left unchanged."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.home.storage.paths import START_AGAIN_REMEDY, OldHomeError
+from peer.home.storage.paths import IDENTITY_FORMAT, START_AGAIN_REMEDY, OldHomeError
 from peer.interfaces.locator import Locator
 from peer.membership import repair
 from peer.membership.stewards.create_network import check_not_a_network
 from peer.membership.stewards.steward_keys import restore_steward
 from peer.trust.governance.verify_documents import verify_network_marker
-from soma_protocol.errors import WrongShareError
+from soma_protocol.errors import HumanNeededError, WrongShareError
 from soma_registry import layout
 from tests.support.network import make_network
 
@@ -75,3 +75,15 @@ def test_forged_old_marker_does_not_prevent_the_repair_of_a_remote() -> None:
     peer.share.write(layout.MARKER, OLD_MARKER)
     repair._restore_marker(peer, may_replace_network=False)
     assert peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX) == marker
+
+
+@pytest.mark.parametrize("number", range(1, IDENTITY_FORMAT))
+def test_home_of_an_earlier_release_is_refused_and_unchanged(tmp_path: Path, number: int) -> None:
+    """FORMAT-2."""
+    folder = write_old_identity(tmp_path / "peers")
+    identity = b'{"format":%d,"identity":%s}' % (number, OLD_FILES["identity.json"])
+    (folder / "identity.json").write_bytes(identity)
+    with pytest.raises(HumanNeededError):
+        _ = Locator(home=str(tmp_path), environment={}).home
+    files = {file.name: file.read_bytes() for file in folder.iterdir()}
+    assert files == OLD_FILES | {"identity.json": identity}

@@ -29,7 +29,7 @@ def path(tmp_path: Path) -> str:
     return str(tmp_path / "home.db")
 
 
-@pytest.mark.parametrize("version", [15, 20, database.SCHEMA_VERSION + 1])
+@pytest.mark.parametrize("version", [15, 22, database.SCHEMA_VERSION + 1])
 def test_database_of_another_version_is_refused_but_not_called_damaged(
     path: str, version: int
 ) -> None:
