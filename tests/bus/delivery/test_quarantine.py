@@ -383,6 +383,7 @@ def test_quarantined_item_stores_only_its_own_bytes_not_its_page() -> None:
 
 UNPARSABLE_ITEMS = [
     {"kind": "poem", "body": {"lines": ["a", "b"]}},
+    {"kind": "announcement", "body": {"text": "Comparing prices", "topics": [], "goals": []}},
     {"kind": "note", "body": {"text": 7}},
     {"kind": "note", "body": "not an object"},
     {"kind": "note"},
@@ -394,7 +395,7 @@ UNPARSABLE_ITEMS = [
 def test_item_of_unknown_kind_or_shape_is_stored_and_acknowledged(
     fields: dict[str, object],
 ) -> None:
-    """ITEM-4."""
+    """ITEM-4, FORMAT-229."""
     network = make_network()
     base = canonical.decode(network.forge_item("core", "x"))
     base.pop("body")

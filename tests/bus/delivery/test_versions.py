@@ -1,4 +1,4 @@
-"""A peer names the machine to upgrade. `test_migration.py` has the real earlier release."""
+"""A peer names the machine to upgrade."""
 
 from __future__ import annotations
 
