@@ -101,8 +101,7 @@ def _format_board(host: LocalPeer, agent: str, *, is_by_goal: bool) -> str:
 def _format_goal(group: GoalGroup, text: str, now_ms: int) -> str:
     heading = f"GOAL {group.goal}: {text}".removesuffix(": ") if group.goal else "WITHOUT A GOAL"
     facts = [
-        f"{group.request_count} open",
-        f"{format_usd(group.cost)} so far" if group.cost else "",
+        f"{group.request_count} open" + (f" ({format_usd(group.cost)})" if group.cost else ""),
         f"last progress {_format_age(group.updated_at, now_ms)} ago" if group.nodes else "",
     ]
     return f"{one_line(heading, _MAX_LINE_CHARS)}\n{', '.join(filter(None, facts))}"

@@ -44,9 +44,10 @@ class Change(NamedTuple):
 
 
 def describe_changes(host: LocalPeer) -> Row:
-    """Return the changes since local midnight as `first` and `rest`, with `count` and `gaps`.
+    """Return the changes since local midnight as `first`, `rest` and `omitted_count`.
 
-    Calls come before files, because an agent edits its notes in most turns. Each are newest first.
+    Calls come before files, because an agent edits its notes in most turns, and then the newest.
+    `count` is the number of those that may be in effect, and `gaps` names the unreadable agents.
     """
     now = convert_to_local_time(datetime.fromtimestamp(host.clock.wall_ms() / 1000, UTC))
     since_ms = int(now.replace(hour=0, minute=0, second=0, microsecond=0).timestamp() * 1000)
@@ -61,7 +62,8 @@ def describe_changes(host: LocalPeer) -> Row:
     return {
         "first": changes[:MAX_SHOWN],
         "rest": changes[MAX_SHOWN:MAX_CHANGES],
-        "count": len(changes),
+        "omitted_count": len(changes[MAX_CHANGES:]),
+        "count": sum(change.outcome not in ("refused", "undone") for change in changes),
         "gaps": gaps,
     }
 

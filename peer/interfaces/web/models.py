@@ -13,7 +13,7 @@ from peer.interfaces.api.peer import Peer
 from soma_protocol.errors import UsageError
 
 Form = Mapping[str, str]
-_LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.-]*", re.ASCII)
+_LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.?=&-]*", re.ASCII)
 
 
 class UploadForm(dict[str, str]):

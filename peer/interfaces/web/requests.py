@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
-from peer.agents.connections.store import CALL
 from peer.agents.requests.board import load_board
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import TeamRecords, list_own_agents
@@ -101,17 +100,12 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
         mark_shown(peer, _list_message_ids(trace))
     agents = list_own_agents(peer.local)
     waiting = [span for span in trace.root.walk() if span.state == NEEDS_OWNER]
-    approvals = [
-        approval
-        for approval in list_pending(peer.local)
-        if any(
-            approval.agent == span.actor
-            and approval.text.startswith(f"{span.title}\n{span.text}".rstrip("…\n"))
-            for span in waiting
-            if span.kind == CALL
-        )
-    ]
     board = load_board(peer.local)
+    ids = {trace.id, *_list_message_ids(trace)} - {span.request for span in trace.root.walk()}
+    awaited_ids = {
+        wait.id for each in board.requests if each.id in ids for wait in each.waiting_for
+    }
+    approvals = [each for each in list_pending(peer.local) if each.id in awaited_ids]
     root = trace.root
     agent = root.to or root.actor
     is_owners = not root.to or root.actor in (peer.name, *list_own_machines(peer.local))

@@ -356,7 +356,8 @@ async def _submit(
                 )
             dashboard.store_form_result(form_id, result)
         path, _, fragment = result.next_path.partition("#")
-        query = urlencode({"done": form_id})
+        path, _, query = path.partition("?")
+        query += "&" * bool(query) + urlencode({"done": form_id})
         return RedirectResponse(f"{path}?{query}{'#' * bool(fragment)}{fragment}", 303)
 
     return await run_in_threadpool(respond)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -65,9 +66,8 @@ def test_failed_request_needs_the_user_until_it_is_retried_or_cancelled(
         page = web.get(path)
         assert 'action="/run/request/retry"' in page
         assert (HOSTILE in ParsedPage(page).text, ParsedPage(page).active_content) == (True, [])
-    assert "/run/request/retry" not in web.post(
-        "/run/request/retry", id=request_id, next="/requests"
-    )
+    page = web.post("/run/request/retry", id=request_id, next="/requests?view=goals&agent=clerk")
+    assert ('class="goal"' in page, 'class="form-result"' in page) == (True, True)
     assert laptop("request", "show", request_id, "--json").json["state"] == "queued"
     page = web.post("/run/request/cancel", id=request_id, next=f"/requests/{request_id}")
     assert ("cancelled" in list_states(laptop), 'name="re"' in page) == (True, False)
@@ -126,3 +126,14 @@ def test_first_screen_lists_the_calls_and_files_of_today(laptop: Machine) -> Non
         tomorrow.wall = host.clock.wall_ms() + DAY_MS
         host.clock = tomorrow
         assert describe_changes(host)["count"] == 0
+
+
+def test_page_of_a_request_has_only_its_own_approval(laptop: Machine) -> None:
+    for text in ("Pay for May.", "Pay for June."):
+        laptop("send", "clerk", text, "--kind", "question")
+        take_turn(laptop, lambda turn: turn.call("shop", "POST", "/payouts"))
+    web = WebClient(laptop).log_in()
+    first, second = laptop("request", "list", "--json").json
+    for request in (first, second):
+        ids = re.findall(r"/approvals/(\w+)/approve", web.get(f"/requests/{request['id']}"))
+        assert ids == [wait["id"] for wait in request["waiting_for"]]
