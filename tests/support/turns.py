@@ -11,10 +11,10 @@ from copy import copy
 from pathlib import Path
 from typing import Any
 
-from peer import Peer, Turn, TurnBriefing
+from peer import Call, Peer, Turn, TurnBriefing
 from peer.agents.connections.calls import send_approved_calls
 from peer.agents.connections.states import list_due_calls
-from peer.agents.connections.transport import Transport
+from peer.agents.connections.transport import Reply, ToolListing, Transport
 from peer.agents.definition.config import (
     AgentConfig,
     Connection,
@@ -43,6 +43,19 @@ def _get_template_key(names: Iterable[str]) -> Hashable:
     """Return all that a new team depends on. Its heartbeats announce the programs on PATH."""
     variables = {item for item in os.environ.items() if item[0].startswith(("PEER_", "PATH"))}
     return tuple(names), frozenset(variables)
+
+
+class AcceptingService:
+    """A service that accepts every call."""
+
+    def connect(self) -> ToolListing:
+        return ToolListing(())
+
+    def send(self, call: Call, idempotency_key: str) -> Reply:
+        return Reply("Refunded.", False, 200)
+
+    def close(self) -> None:
+        pass
 
 
 class Team:

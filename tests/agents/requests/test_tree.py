@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer import Call, Turn
+from peer import Turn
 from peer.agents.connections.calls import MAX_RECORDED_READS
-from peer.agents.connections.transport import Reply, ToolListing
 from peer.agents.definition.config import Connection, Routine
 from peer.agents.live.steering import Steering
 from peer.agents.requests.board import load_board
@@ -20,22 +19,9 @@ from peer.membership.stewards.describe import format_key_fingerprint
 from peer.trust.approvals.decisions import decide, list_pending
 from tests.support import homes
 from tests.support.agent_machines import create_laptop
-from tests.support.turns import OWNER, Team
+from tests.support.turns import OWNER, AcceptingService, Team
 
 pytestmark = pytest.mark.costly
-
-
-class Shop:
-    """A service that accepts every call."""
-
-    def connect(self) -> ToolListing:
-        return ToolListing(())
-
-    def send(self, call: Call, idempotency_key: str) -> Reply:
-        return Reply("Refunded.", False, 200)
-
-    def close(self) -> None:
-        pass
 
 
 @pytest.fixture(autouse=True)
@@ -81,7 +67,7 @@ def test_question_through_two_agents_and_an_approval_is_one_request(make_team) -
         clerk=lambda turn: pass_on(turn, "books"),
         books=lambda turn: turn.call("shop", "POST", "/refunds"),
     )
-    team.services["shop"] = Shop()
+    team.services["shop"] = AcceptingService()
     team.configure("books", connections=(Connection(name="shop", url="https://shop.test"),))
     send_to_agent(team[OWNER], "clerk", "It broke.")
     team.run(2)
@@ -101,7 +87,7 @@ def test_question_through_two_agents_and_an_approval_is_one_request(make_team) -
 def test_reads_are_listed_up_to_a_limit(make_team) -> None:
     paths = [f"/orders/{number}" for number in range(MAX_RECORDED_READS + 5)]
     team = make_team(clerk=lambda turn: "".join(turn.call("shop", "GET", path) for path in paths))
-    team.services["shop"] = Shop()
+    team.services["shop"] = AcceptingService()
     team.configure("clerk", connections=(Connection(name="shop", url="https://shop.test"),))
     send_to_agent(team[OWNER], "clerk", "Check the orders.")
     team.run(2)

@@ -13,9 +13,9 @@ from peer.agents.snapshots.changes import FileChange, TurnChanges, save_changes
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.interfaces.web.changes import describe_changes
 from soma_protocol import DAY_MS
-from tests.agents.requests.test_tree import Shop
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.network import FakeClock
+from tests.support.turns import AcceptingService
 from tests.support.web_client import ParsedPage, WebClient
 
 pytestmark = pytest.mark.costly
@@ -39,7 +39,7 @@ def take_turn(machine: Machine, function: TurnFunction) -> None:
     """Let the agent take a turn, with a service that accepts every call."""
     machine("tick")
     with machine.open("clerk") as agent:
-        assert run_turn_in_process(agent, function, Peer.from_local, lambda connection: Shop())
+        assert run_turn_in_process(agent, function, Peer.from_local, lambda _: AcceptingService())
     machine("tick")
 
 
