@@ -57,6 +57,7 @@ author_daily_max = 100  # Messages per day and author that a bridge forwards.
 held_tasks_max = 64  # Leases, and also methods, that a heartbeat lists.
 text_chars_max = 60_000  # With multi-byte characters, `item_bytes_max` is reached first.
 line_chars_max = 500
+listed_chars_max = 2_000  # Of a question in a listing.
 open_approvals_max = 200  # Of one machine, on the other machines of its user.
 word_chars_max = 64
 model_chars_max = 128

@@ -475,6 +475,55 @@ class ControlResult:
     text: Line
 
 
+AssignmentState = Literal[
+    "blocked", "queued", "offered", "assigned", "recalling", "done", "failed", "cancelled"
+]
+
+
+@record(kw_only=True)
+class Listing:
+    """The body that shows the state of a question whose recipient its author chooses later.
+
+    Attributes:
+        request: The question's id.
+        target: The name of a squad, `all`, or the full address of one peer.
+        text: The start of the question.
+        after: The id of the request that must be done first.
+        assignee: The peer that has the question.
+        reason: Why it is queued, stalled or has failed.
+    """
+
+    kind: ClassVar[str] = "listing"
+    request: ItemId
+    target: Annotated[str, Matches(r"[a-z0-9][a-z0-9._@-]*", limits.line_chars_max)]
+    state: AssignmentState
+    text: Text
+    priority: Annotated[int, Between(0, 4)] = 2
+    goal: Word | None = None
+    parent: ItemId | None = None
+    after: ItemId | None = None
+    assignee: AddressText | None = None
+    reason: Line = ""
+
+
+SignalStep = Literal["take", "watch", "recall", "done", "failed", "cancelled", "returned", "kept"]
+
+
+@record(kw_only=True)
+class Signal:
+    """The body of one step in the assignment of the request with the id `request`.
+
+    Attributes:
+        step: `take` claims an offer. `watch` asks for one report: `done`, `failed` or `cancelled`.
+            `recall` asks an agent to cancel the request unless it has made a change, and is
+            answered by `returned` or `kept`.
+    """
+
+    kind: ClassVar[str] = "signal"
+    request: ItemId
+    step: SignalStep
+
+
 @record(kw_only=True)
 class TaskNotifier:
     """The body of a message with its author's notification targets, encrypted for the recipient."""
@@ -508,6 +557,8 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Handover,
         Control,
         ControlResult,
+        Listing,
+        Signal,
         TaskNotifier,
     )
 }

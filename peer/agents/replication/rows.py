@@ -47,6 +47,7 @@ TABLES = {
     "attachment": Table("item"),
     "erased_item": Table("hash"),
     "request": Table("id", has_row_id=True),
+    "assignment": Table("id", has_row_id=True),
     "turn": Table("id"),
     "turn_cause": Table("row_id"),
     "journal_entry": Table("id"),
@@ -64,7 +65,6 @@ STATE_KEYS = (
     state_keys.AGENT_PAUSED_AT,
     state_keys.AGENT_UNDOS,
     state_keys.HAS_LINKED_INPUT,
-    state_keys.TURN_CHARTER_DIGEST,
     state_keys.LAST_RESTRICTED_ROW_ID,
     state_keys.IS_HANDED_OVER,
     state_keys.DOUBT_UNTIL,
@@ -184,6 +184,7 @@ class RowStore(Store):
             "SELECT item, sha256, size FROM attachment WHERE upload_state > 0 UNION"
             " SELECT item, sha256, size FROM attachment WHERE item IN ("
             "  SELECT subject FROM turn_cause WHERE state NOT IN ('handled', 'dropped') UNION"
+            "  SELECT id FROM assignment WHERE assignee = '' AND state <> 'cancelled' UNION"
             "  SELECT id FROM item WHERE is_local = 0 AND audience <> 'all'"
             "  AND row_id > coalesce((SELECT value FROM key_value WHERE name = ?), 0)"
             " ) ORDER BY size",

@@ -56,4 +56,4 @@ def get_delivery_state(
             states.add("waiting" if is_unwritten else message.state)
     if "held" in states:
         return "held"
-    return "queued" if "waiting" in states else "delivered"
+    return "queued" if states & {"waiting", "unassigned"} else "delivered"

@@ -29,9 +29,9 @@ CREATE TABLE age_cutoff (
 -- Every sent (`is_local` = 1) or received item. `stream_row_id`, `seq` and `position` locate it in
 -- a page.
 --
--- `state` of a sent item: `held` (awaits approval), `waiting` (awaits a page), `paged`, `expired`,
--- `dropped`, `cancelled` or `restricted` (sent only as copies). Of a received item: `new`,
--- `processed` or `quarantined`. Either can be `erased` by its author.
+-- `state` of a sent item: `held` (awaits approval), `unassigned` (awaits a recipient), `waiting`
+-- (awaits a page), `paged`, `expired`, `dropped`, `cancelled` or `restricted` (sent only as copies).
+-- Of a received item: `new`, `processed` or `quarantined`. Either can be `erased` by its author.
 --
 -- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
 -- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired. `is_deferred`: it
@@ -86,6 +86,35 @@ CREATE INDEX item_question ON item (row_id)
 
 -- The questions that the peer has asked, of which the newest may not be requests yet.
 CREATE INDEX item_asked ON item (audience, row_id) WHERE is_local = 1 AND kind = 'question';
+
+-- The questions whose recipient or time is decided later, including those that other peers have
+-- listed here. `peer.bus.mail.assignments` describes the columns.
+CREATE TABLE assignment (
+    id          TEXT PRIMARY KEY,
+    requester   TEXT NOT NULL,
+    target      TEXT NOT NULL,
+    state       TEXT NOT NULL,
+    text        TEXT NOT NULL,
+    added_at    INTEGER NOT NULL,
+    updated_at  INTEGER NOT NULL,
+    priority    INTEGER NOT NULL,
+    goal        TEXT NOT NULL,
+    parent      TEXT NOT NULL,
+    after       TEXT NOT NULL,
+    after_peer  TEXT NOT NULL,
+    after_state TEXT NOT NULL,
+    is_offer    INTEGER NOT NULL,
+    assignee    TEXT NOT NULL,
+    is_movable  INTEGER NOT NULL,
+    tried       TEXT NOT NULL,
+    reason      TEXT NOT NULL,
+    watched     TEXT NOT NULL,
+    listed_to   TEXT NOT NULL,
+    is_claimed  INTEGER NOT NULL
+);
+CREATE INDEX assignment_open ON assignment (added_at)
+    WHERE state NOT IN ('done', 'failed', 'cancelled');
+CREATE INDEX assignment_failed ON assignment (added_at) WHERE state = 'failed';
 
 -- Items that their authors erased, by the hash that their pages list.
 CREATE TABLE erased_item (

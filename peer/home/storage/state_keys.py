@@ -203,7 +203,12 @@ TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last su
 OFFER_TEXT = TextKey("offer_text")  # Of the agent's current offer to answer linked clusters.
 HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
 EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
-TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
+
+# Owned by peer.agents.requests.
+ASSIGNMENT_INPUTS = TextKey("assignment_inputs")  # Their hash, as of the last advance.
+KNOWN_GOALS = TextKey("known_goals")  # The ids of the goals that are not new, with spaces.
+KNOWN_GOALS_DOCUMENTS = IntKey("known_goals_documents")  # The number of steward documents then.
+WATCHER = KeyFamily(TextKey, "watcher")  # `watch` or `recall`, by a request's id and an address.
 
 # Owned by peer.agents.replication. Families are by the other peer and the agent.
 AGENT_COPY = BytesKey("agent_copy")  # The version that a copy holds, or that an agent last sent.

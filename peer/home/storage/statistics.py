@@ -47,6 +47,15 @@ def has_question_since(db: Database, day: int) -> bool:
     return row is not None and row[0] >= day
 
 
+def count_open_assignments(db: Database, requester: str) -> int:
+    """Count the unfinished assignments of the peer with a full address."""
+    sql = (
+        "SELECT count(*) FROM assignment WHERE state NOT IN ('done', 'failed', 'cancelled')"
+        " AND requester = ?"
+    )
+    return db.read_int(sql, requester)
+
+
 def list_published_alerts(db: Database) -> list[bytes]:
     """Return the encoded alerts that members have published, last received first."""
     rows = db.read(

@@ -9,7 +9,7 @@ This module reads only the home.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import RATED_KINDS
@@ -27,11 +27,12 @@ from peer.trust.policy import Action, allows
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Question
-from soma_protocol.words import split_query
+from soma_protocol.words import split_query, split_words
 
 MAX_SILENCES_PER_PEER = 2  # A silent peer is asked once more, and a busy one repeatedly.
 MAX_SIMILAR_ITEMS = 10
 LOAD_DAYS = 7  # The questions of this period count as a peer's load.
+MAX_EXTRA_LOAD = 1  # The open questions that a better record outweighs.
 
 
 def select_researcher(
@@ -65,7 +66,7 @@ def select_researcher(
     if not candidates or len(assignments) >= MAX_ASSIGNMENTS:
         return None
     attempts = Counter(entry.researcher for entry in assignments)
-    authors = _list_similar_authors(peer, question)
+    rank_record = _prepare_record_ranking(peer, question)
     since_day = peer.home.state.age_days - LOAD_DAYS
     load = peer.home[KnowledgeStore].count_recent_questions(peer.address, since_day)
     return min(
@@ -73,10 +74,51 @@ def select_researcher(
         key=lambda address: (
             attempts[address],
             address not in question.preferred_peers,
-            [*authors, address].index(address),
-            -round(scorer.get_reputation(address).expectation, 1),
+            rank_record(address),
             load.get(address, 0),
         ),
+    )
+
+
+def rank_members(
+    peer: LocalPeer, question: Question, roles: Mapping[str, str], loads: Mapping[str, int]
+) -> list[str]:
+    """Return the full addresses of a squad's members by role, record and load, the best first.
+
+    Args:
+        peer: The asker.
+        question: The question.
+        roles: The role of each member, by its full address.
+        loads: The number of its open questions.
+    """
+    words = _list_stems(" ".join([question.text, *question.topics]))
+    rank_record = _prepare_record_ranking(peer, question)
+    least_load = min(loads.values())
+    return sorted(
+        sorted(roles),
+        key=lambda address: (
+            -len(words & _list_stems(roles[address])),
+            # Otherwise the first member to answer would get all similar questions for good.
+            loads[address] > least_load + MAX_EXTRA_LOAD,
+            rank_record(address),
+            loads[address],
+        ),
+    )
+
+
+def _list_stems(text: str) -> set[str]:
+    return {word.text for word in split_words(text)}
+
+
+def _prepare_record_ranking(
+    peer: LocalPeer, question: Question
+) -> Callable[[str], tuple[int, float]]:
+    """Return the sort key of a full address: its similar work, and then its reputation."""
+    authors = _list_similar_authors(peer, question)
+    scorer = ReputationScorer(peer.home, peer.address)
+    return lambda address: (
+        [*authors, address].index(address),
+        -round(scorer.get_reputation(address).expectation, 1),
     )
 
 

@@ -215,7 +215,7 @@ def apply_decisions(peer: LocalPeer) -> None:
     for approval in filterfalse(_is_suspended, approvals):
         _apply_decision(peer, approval)
     for item in peer.home.outgoing.list_unpaged():
-        _reevaluate_queued_item(peer, item)
+        reevaluate_queued_item(peer, item)
     if not any(map(_is_suspended, approvals)):  # Otherwise a decision may remain to be applied.
         peer.home.state.put(state_keys.APPLIED_RULES_HASH, get_rules_hash(peer))
 
@@ -309,7 +309,7 @@ def _release_item(peer: LocalPeer, approval: Approval, state: str, reason: str) 
         ingest.ingest_knowledge(peer, item, approval.details["audience"])
 
 
-def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
+def reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     """Check an item that is not in a page yet against the current policy."""
     if any(
         approval.state == "approved" for approval in peer.home[ApprovalStore].select(id=item.id)

@@ -40,8 +40,10 @@ from soma_protocol.messages import (
     Handled,
     Handover,
     Item,
+    Listing,
     PendingApprovals,
     Sharing,
+    Signal,
     StewardApproval,
     UserDecision,
 )
@@ -63,6 +65,8 @@ EXEMPT_KINDS: Final = frozenset(
         Handover.kind,
         Control.kind,
         ControlResult.kind,
+        Listing.kind,  # It goes only to the peers to which its question may go.
+        Signal.kind,
     )
 )
 # A charter's rule about publishing this kind decides whether heartbeats name tasks and projects.

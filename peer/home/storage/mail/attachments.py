@@ -129,7 +129,7 @@ class AttachmentStore(Store):
             "SELECT sha256 FROM attachment JOIN item ON item.id = attachment.item"
             " LEFT JOIN outgoing_page ON (outgoing_page.epoch, outgoing_page.audience,"
             " outgoing_page.seq) = (item.epoch, item.audience, item.seq)"
-            " WHERE attachment.is_local = 0 OR item.state IN ('held', 'waiting')"
+            " WHERE attachment.is_local = 0 OR item.state IN ('held', 'unassigned', 'waiting')"
             " OR (outgoing_page.row_id IS NOT NULL AND item.state <> 'erased'"
             " AND (item.kind <> 'relay' OR acknowledged_at IS NULL))"
         )

@@ -321,7 +321,8 @@ class MessageStore(Store):
         """Return the outgoing messages that have no receipt or have expired, oldest first."""
         return self._select_visible(
             "item.is_local = 1 AND item.audience NOT IN ('all', item.author)"
-            " AND (item.state NOT IN ('paged', 'dropped') OR (outgoing_page.row_id IS NOT NULL"
+            " AND (item.state NOT IN ('paged', 'dropped', 'unassigned')"
+            " OR (outgoing_page.row_id IS NOT NULL"
             " AND outgoing_page.acknowledged_at IS NULL)) ORDER BY item.row_id"
         )
 

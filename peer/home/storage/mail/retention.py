@@ -327,7 +327,7 @@ class RetentionStore(Store):
 
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
-            " AND (state IN ('held', 'waiting', 'expired') OR (state = 'dropped'"
+            " AND (state IN ('held', 'unassigned', 'waiting', 'expired') OR (state = 'dropped'"
             " AND id IN (SELECT id FROM approval WHERE state = 'withdrawn')))",
             item_id,
         )

@@ -1,0 +1,370 @@
+"""Give each of a requester's unassigned questions to exactly one peer (ASSIGN-1 to ASSIGN-5).
+
+Only the requester's machine changes an assignment, so no lock in the shared folder is needed.
+
+    blocked    It waits until another request is done.
+    queued     It waits for a live member.
+    offered    It waits for the first claim.
+    assigned   One peer has it, and reports when it is done, has failed or is cancelled.
+    recalling  That peer has failed or is paused, and is asked to give it back.
+
+A question goes to a second member only after the first has confirmed that it has cancelled it
+without a change. Silence never moves a question, because the silent member may be working on it.
+
+All functions that write require a transaction.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Mapping
+
+from peer.agents.final_text import find_owner
+from peer.agents.requests.listings import (
+    list_addressees,
+    list_claimants,
+    queue_automatic,
+    send_listings,
+)
+from peer.agents.requests.progress import find_final_state
+from peer.agents.turns.outcomes import restart_wait
+from peer.bus.mail.assignments import UNASSIGNED, Assignment, AssignmentStore, get_target_address
+from peer.bus.mail.sender import find_message
+from peer.home.agent_facts import is_agent_home
+from peer.home.ingest import ingest_knowledge
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.governance.outgoing import UnpagedItem
+from peer.home.text import Row
+from peer.knowledge.questions.routing import rank_members
+from peer.trust.approvals.signed import reevaluate_queued_item
+from peer.trust.governance.authorization import get_authorization, get_policy_for
+from peer.trust.governance.charter_rules import evaluate_policy
+from peer.trust.governance.escalations import compose_automatic
+from peer.trust.members import find_epoch, has_left
+from soma_protocol import DAY_MS
+from soma_protocol.messages import Note, Question, Signal, SignalStep
+from soma_protocol.page import ALL
+
+KEPT_DAYS = 90
+SILENT_PROBLEM = "silent_assignee"
+_LISTED_FIELDS = ("state", "assignee", "reason")
+
+
+def advance_assignments(peer: LocalPeer) -> None:
+    """Take every step that has become possible for the local peer's open assignments."""
+    store = peer.home[AssignmentStore]
+    own = [entry for entry in store.list_open() if entry.requester == peer.address]
+    for assignment in sorted(own, key=lambda entry: entry.priority):
+        advance(peer, assignment.id)
+    # A dependent may have come before its dependency, and a failure spreads in the order of age.
+    for assignment in own:
+        if assignment.state == "blocked":
+            advance(peer, assignment.id)
+    store.prune(peer.clock.wall_ms() - KEPT_DAYS * DAY_MS)
+
+
+def advance(peer: LocalPeer, request_id: str) -> None:
+    """Take the possible steps of one of the local peer's assignments."""
+    stored = peer.home[AssignmentStore].find(request_id)
+    if stored is not None and not stored.is_finished:
+        save(peer, stored, stored)
+
+
+def save(peer: LocalPeer, stored: Assignment, changed: Assignment) -> None:
+    """Store a change to an assignment, after the steps that follow from it, and announce it."""
+    previous_state = None
+    while not changed.is_finished and changed.state != previous_state:
+        previous_state = changed.state
+        changed = _check_question(peer, changed) or _STEPS[changed.state](peer, changed)
+    is_changed = any(getattr(stored, name) != getattr(changed, name) for name in _LISTED_FIELDS)
+    if is_changed:
+        changed = changed._replace(updated_at=peer.clock.wall_ms())
+        _report_change(peer, changed)
+    changed = send_listings(peer, changed, is_changed=is_changed)
+    if changed != stored:
+        peer.home[AssignmentStore].save(changed)
+
+
+def _check_question(peer: LocalPeer, assignment: Assignment) -> Assignment | None:
+    """Return the assignment as finished if its question can no longer be delivered, or None."""
+    question = find_message(peer, assignment.id)
+    if question is None and not assignment.assignee:
+        return assignment._replace(state="cancelled", text="", reason="")
+    if question is not None and question.state in ("dropped", "expired"):
+        audience = get_target_address(peer, assignment.target)
+        if question.state == "expired":  # It may have been read, so it stays with its assignee.
+            return assignment._replace(state="failed", reason="its question has expired")
+        peer.home[AssignmentStore].readdress(assignment.id, audience, UNASSIGNED)
+        reason = "the charter or a steward has refused its question"
+        return assignment._replace(state="failed", assignee="", reason=reason)
+    return None
+
+
+def _await_dependency(peer: LocalPeer, assignment: Assignment) -> Assignment:
+    dependency = f"request {assignment.after[:8]}"
+    state = assignment.after_state
+    if assignment.after_peer == peer.address:
+        if not assignment.watched:
+            refresh(peer, assignment.after)
+        assignment = assignment._replace(watched=peer.address)
+        state = find_final_state(peer, assignment.after)
+    elif not state and has_left(peer, assignment.after_peer):
+        name = peer.short_name(assignment.after_peer)
+        return assignment._replace(state="failed", reason=f"{name} has left with {dependency}")
+    if not state:
+        return _watch(peer, assignment, assignment.after_peer, assignment.after)
+    if state == "done":
+        return assignment._replace(state="queued", after_state=state, watched="")
+    outcome = "has failed" if state == "failed" else "was cancelled"
+    return assignment._replace(state="failed", after_state=state, reason=f"{dependency} {outcome}")
+
+
+def _watch(peer: LocalPeer, assignment: Assignment, address: str, request_id: str) -> Assignment:
+    """Ask a peer for a report, and again in each new epoch, in which it may have forgotten that."""
+    watched = f"{address} {find_epoch(peer, address) or ''}"
+    if address == peer.address or watched == assignment.watched:
+        return assignment
+    step: SignalStep = "recall" if assignment.state == "recalling" else "watch"
+    queue_automatic(peer, address, Signal(request=request_id, step=step))
+    return assignment._replace(watched=watched)
+
+
+def refresh(peer: LocalPeer, request_id: str) -> None:
+    """Ask again for the state of a finished request, which a retry or a reply may have reopened."""
+    stored = peer.home[AssignmentStore].find(request_id)
+    if stored is None or stored.requester != peer.address or not _is_agent(peer, stored.assignee):
+        return
+    if stored.state in ("done", "failed") and not has_left(peer, stored.assignee):
+        reopened = stored._replace(state="assigned", is_movable=False, watched="", reason="")
+        save(peer, stored, reopened)
+
+
+def _choose_member(peer: LocalPeer, assignment: Assignment) -> Assignment:
+    if not assignment.is_for_group:
+        if not has_left(peer, assignment.target):
+            return assign(peer, assignment, assignment.target)
+        reason = f"{peer.short_name(assignment.target)} has left"
+        return assignment._replace(state="failed", reason=reason)
+    if doubted := _check_doubt(peer, assignment):
+        return doubted
+    if assignment.is_offer:
+        return assignment._replace(state="offered")
+    if members := _rank_live_members(peer, assignment):
+        return assign(peer, assignment, members[0])._replace(is_movable=_is_agent(peer, members[0]))
+    other = "other " if assignment.tried else ""
+    group = "agent" if assignment.target == ALL else f"member of {assignment.target}"
+    return assignment._replace(reason=f"no {other}{group} is live, trusted and not paused")
+
+
+def _await_claim(peer: LocalPeer, assignment: Assignment) -> Assignment:
+    reason = "it is offered, and nobody has taken it yet"
+    if not list_claimants(peer, assignment):
+        reason = "it is offered, but no trusted member may take it yet"
+    return _check_doubt(peer, assignment) or assignment._replace(reason=reason)
+
+
+def _check_doubt(peer: LocalPeer, assignment: Assignment) -> Assignment | None:
+    """Return the assignment as failed if it comes from a backup or a copy that may be behind."""
+    if assignment.updated_at > peer.home.state.get(state_keys.DOUBT_UNTIL):
+        return None
+    reason = "a member may have got it before the restore or the move; check that, then retry it"
+    return assignment._replace(state="failed", reason=reason)
+
+
+def _rank_live_members(peer: LocalPeer, assignment: Assignment) -> list[str]:
+    """Return the full addresses of the members that could get a question now, the best first."""
+    members = list_addressees(peer, assignment.target)
+    agents = [address for address in members if _is_agent(peer, address)]
+    if assignment.target == ALL:
+        members = [
+            address
+            for address in agents
+            if any(goal.id == assignment.goal for goal in get_policy_for(peer, address).goals)
+        ]
+    elif agents:  # The machines in a squad of agents are there for trust, and may have no reader.
+        members = agents
+    message = find_message(peer, assignment.id)
+    if message is None:
+        return []
+    item = load_stored_item(message.data, understood=True)
+    assert isinstance(item.body, Question)
+    neighbours = peer.home.neighbours.all()
+    live = [
+        address
+        for address in members
+        if address not in assignment.tried.split() and address != assignment.assignee
+        if (neighbour := neighbours.get(peer.short_name(address))) and neighbour.state == "alive"
+        if neighbour.lifecycle != "left" and not _is_stopped(peer, address)
+        if evaluate_policy(peer, Question.kind, address, by_user=item.head.is_by_user).verdict
+        != "forbidden"
+    ]
+    statuses = {address: _read_status(peer, address) for address in live}
+    assigned = Counter(entry.assignee for entry in peer.home[AssignmentStore].list_open())
+    # A heartbeat does not show the latest assignments yet, but it shows the other requesters'.
+    loads = {
+        address: assigned[address] + status.get("open_questions", 0)
+        for address, status in statuses.items()
+    }
+    roles = {address: status.get("role", "") for address, status in statuses.items()}
+    return rank_members(peer, item.body, roles, loads) if live else []
+
+
+def _is_agent(peer: LocalPeer, address: str) -> bool:
+    return bool(address and get_authorization(peer).get_host(peer.short_name(address)))
+
+
+def _read_status(peer: LocalPeer, address: str) -> Row:
+    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
+    return dict(json.loads(neighbour.agent)) if neighbour and neighbour.agent else {}
+
+
+def _is_stopped(peer: LocalPeer, address: str) -> bool:
+    is_paused = _read_status(peer, address).get("state") == "paused"
+    return is_paused or bool(get_authorization(peer).get_halts_for(address))
+
+
+def assign(peer: LocalPeer, assignment: Assignment, address: str) -> Assignment:
+    """Queue the question for the peer with a full address, and return the changed assignment."""
+    message = peer.home.messages.get(assignment.id)
+    peer.home[AssignmentStore].readdress(assignment.id, address, "waiting")
+    ingest_knowledge(peer, load_stored_item(message.data, understood=True), address)
+    reevaluate_queued_item(peer, UnpagedItem(message.id, address, message.data))
+    restart_wait(peer, assignment.id)
+    return assignment._replace(state="assigned", assignee=address, reason="", watched="")
+
+
+def _follow_assignee(peer: LocalPeer, assignment: Assignment) -> Assignment:
+    address = assignment.assignee
+    if not _is_agent(peer, address) and find_final_state(peer, assignment.id) == "done":
+        return assignment._replace(state="done", reason="")
+    name = peer.short_name(address)
+    if has_left(peer, address):
+        return assignment._replace(state="failed", reason=f"{name} has left, and may have begun it")
+    if not _is_agent(peer, address):
+        return assignment
+    is_paused = _read_status(peer, address).get("state") == "paused"
+    if assignment.state == "assigned" and is_paused and _may_recall(peer, assignment):
+        return assignment._replace(state="recalling", watched="")
+    neighbour = peer.home.neighbours.all().get(name)
+    is_silent = neighbour is not None and neighbour.state in ("suspect", "dead")
+    reason = f"{name} is silent, and keeps it because it may be working on it" if is_silent else ""
+    return _watch(peer, assignment._replace(reason=reason), address, assignment.id)
+
+
+def _may_recall(peer: LocalPeer, assignment: Assignment) -> bool:
+    return bool(assignment.is_movable and _rank_live_members(peer, assignment))
+
+
+_STEPS: Mapping[str, Callable[[LocalPeer, Assignment], Assignment]] = {
+    "blocked": _await_dependency,
+    "queued": _choose_member,
+    "offered": _await_claim,
+    "assigned": _follow_assignee,
+    "recalling": _follow_assignee,
+}
+
+
+def apply_report(peer: LocalPeer, author: str, report: Signal) -> None:
+    """Apply what the peer with a full address reports about a request that it was asked about."""
+    store = peer.home[AssignmentStore]
+    for stored in store.list_open():
+        if stored.requester != peer.address:
+            continue
+        if (stored.id, stored.assignee) == (report.request, author):
+            save(peer, stored, _follow_report(peer, stored, report.step))
+        elif (stored.state, stored.after, stored.after_peer) == ("blocked", report.request, author):
+            if report.step in ("done", "failed", "cancelled"):
+                save(peer, stored, stored._replace(after_state=report.step))
+
+
+def _follow_report(peer: LocalPeer, assignment: Assignment, step: SignalStep) -> Assignment:
+    name = peer.short_name(assignment.assignee)
+    if step in ("done", "cancelled"):
+        return assignment._replace(state="done" if step == "done" else "cancelled", reason="")
+    if (assignment.state, step) == ("assigned", "failed"):
+        if _may_recall(peer, assignment):
+            return assignment._replace(state="recalling", watched="")
+        return assignment._replace(state="failed", reason=f"{name} has failed on it")
+    if (assignment.state, step) == ("recalling", "kept"):
+        return assignment._replace(state="assigned", is_movable=False, watched="")
+    if (assignment.state, step) == ("recalling", "returned"):
+        audience = get_target_address(peer, assignment.target)
+        peer.home[AssignmentStore].readdress(assignment.id, audience, UNASSIGNED)
+        tried = f"{assignment.tried} {assignment.assignee}".strip()
+        if not is_agent_home(peer.home):
+            text = f"{name} has given request {assignment.id[:8]} back, so another member gets it."
+            _tell_user(peer, text)
+        now_ms = peer.clock.wall_ms()
+        return assignment._replace(
+            state="queued", assignee="", is_movable=False, tried=tried, updated_at=now_ms
+        )
+    return assignment
+
+
+def confirm_claim(peer: LocalPeer, claimant: str, request_id: str) -> None:
+    """Give an offered question to the peer with a full address, or tell it why that is too late."""
+    advance(peer, request_id)
+    stored = peer.home[AssignmentStore].find(request_id)
+    if stored is None or stored.requester != peer.address or stored.assignee == claimant:
+        return
+    if stored.state == "offered" and claimant in list_claimants(peer, stored):
+        save(peer, stored, assign(peer, stored, claimant))
+    elif claimant in stored.listed_to.split():
+        reason = "it is no longer offered to you"
+        if stored.assignee:
+            reason = f"{peer.short_name(stored.assignee)} has taken it"
+        text = f"You do not get request {request_id[:8]}, because {reason}."
+        queue_automatic(peer, claimant, Note(text=text))
+
+
+def withdraw(peer: LocalPeer, request_id: str) -> Assignment | None:
+    """Cancel one of the local peer's assignments, so that no further peer gets its question.
+
+    Returns:
+        The assignment, or None if there is none. Its assignee, if any, still has to be told.
+    """
+    stored = peer.home[AssignmentStore].find(request_id)
+    if stored is None or stored.requester != peer.address:
+        return None
+    if stored.state not in ("done", "cancelled"):
+        if not stored.assignee:
+            peer.home[AssignmentStore].readdress(
+                stored.id, get_target_address(peer, stored.target), "dropped"
+            )
+        save(peer, stored, stored._replace(state="cancelled", reason=""))
+    return stored
+
+
+def retry(peer: LocalPeer, stored: Assignment) -> None:
+    """Start again with a failed assignment of the local peer whose question nobody has."""
+    now_ms = max(peer.clock.wall_ms(), peer.home.state.get(state_keys.DOUBT_UNTIL) + 1)
+    is_blocked = stored.after and stored.after_state != "done"
+    changed = stored._replace(state="queued", reason="", watched="", updated_at=now_ms)
+    save(peer, stored, changed._replace(state="blocked", after_state="") if is_blocked else changed)
+
+
+def _report_change(peer: LocalPeer, assignment: Assignment) -> None:
+    """Tell the user of a silent assignee, and of a failure about which no agent has written."""
+    problems, now_ms = peer.home.problems, peer.clock.wall_ms()
+    short_id = assignment.id[:8]
+    if assignment.assignee and assignment.reason and not assignment.is_finished:
+        text = f"request {short_id} is stalled: {assignment.reason}"
+        remedy = f"check its machine, or run `peer request cancel {short_id}`"
+        if problems.open(SILENT_PROBLEM, "warn", text, remedy, now_ms, assignment.id):
+            _tell_user(peer, f"The {text}. To end that, {remedy}.")
+        return
+    problems.resolve(SILENT_PROBLEM, now_ms, assignment.id)
+    is_unreported = not assignment.assignee or has_left(peer, assignment.assignee)
+    if assignment.state == "failed" and is_unreported and not is_agent_home(peer.home):
+        _tell_user(peer, f"Request {short_id} has failed: {assignment.reason}.")
+
+
+def _tell_user(peer: LocalPeer, text: str) -> None:
+    if is_agent_home(peer.home):
+        queue_automatic(peer, find_owner(peer), Note(text=text))
+        return
+    note = compose_automatic(peer, Note(text=text))
+    peer.home.received.add_direct(note, peer.address, peer.clock.wall_ms(), is_internal=True)

@@ -1,0 +1,183 @@
+"""Store the questions whose recipient, or whose time, the requester's machine decides later.
+
+Such a question is stored as an item in the state `unassigned`, together with an *assignment*. An
+item's id does not depend on its recipient, so the request keeps its id whoever gets it.
+`peer.agents.requests.assignment` has the rules.
+
+The table also has the assignments that other peers have listed here: their offers, and those of the
+user's other machines.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.database import Store, make_placeholders
+from peer.home.text import truncate
+from soma_protocol import limits
+from soma_protocol.messages import AssignmentState, Item, Question
+from soma_protocol.records import NamedTuple, record
+
+UNASSIGNED = "unassigned"  # The state of the item while nobody has the question.
+FINISHED_STATES = ("done", "failed", "cancelled")
+_IS_OPEN = "state NOT IN ('done', 'failed', 'cancelled')"
+
+
+@record
+class Terms:
+    """The conditions under which a question is sent.
+
+    Attributes:
+        after: The full id of the request that must be done first, or "".
+        after_peer: The full address of the peer that knows the state of that request.
+        is_offer: Whether it goes to the first member that claims it.
+    """
+
+    after: str = ""
+    after_peer: str = ""
+    is_offer: bool = False
+
+
+class Assignment(NamedTuple):
+    """The progress of one question towards its recipient. Times are wall-clock milliseconds.
+
+    Attributes:
+        id: The id of the question, and of its request.
+        requester: The full address of the question's author.
+        target: The name of a squad, `all`, or the full address of one peer.
+        text: The start of the question.
+        after: As in `Terms`, like `after_peer` and `is_offer`.
+        after_state: The final state that `after_peer` has reported, or "".
+        assignee: The full address of the peer that has the question, or "".
+        is_movable: Whether it may still be recalled from its assignee.
+        tried: The full addresses of the members that have given it back, separated by spaces.
+        reason: Why it is queued, stalled or has failed. It quotes no other peer.
+        watched: The address and epoch of the peer that was asked for its next report, or "".
+        listed_to: The full addresses of the peers that have a listing, separated by spaces.
+        is_claimed: For another peer's offer, whether the local peer has claimed it.
+    """
+
+    id: str
+    requester: str
+    target: str
+    state: AssignmentState
+    text: str
+    added_at: int
+    updated_at: int
+    priority: int = 2
+    goal: str = ""
+    parent: str = ""
+    after: str = ""
+    after_peer: str = ""
+    after_state: str = ""
+    is_offer: bool = False
+    assignee: str = ""
+    is_movable: bool = False
+    tried: str = ""
+    reason: str = ""
+    watched: str = ""
+    listed_to: str = ""
+    is_claimed: bool = False
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether it is done, has failed or is cancelled."""
+        return self.state in FINISHED_STATES
+
+    @property
+    def is_for_group(self) -> bool:
+        """Whether its target is a squad or `all`."""
+        return "@" not in self.target
+
+
+_COLUMNS = ", ".join(Assignment._fields)
+
+
+class AssignmentStore(Store):
+    """The table `assignment`. Writes require a transaction."""
+
+    def save(self, assignment: Assignment) -> None:
+        """Store an assignment, replacing the one with its id."""
+        updates = ", ".join(f"{name} = excluded.{name}" for name in Assignment._fields[1:])
+        self._db.write(
+            f"INSERT INTO assignment ({_COLUMNS}) VALUES ({make_placeholders(assignment)})"
+            f" ON CONFLICT (id) DO UPDATE SET {updates}",
+            *assignment,
+        )
+
+    def find(self, request_id: str) -> Assignment | None:
+        """Return the assignment of the request with a full id, or None."""
+        return next(iter(self._select("id = ?", request_id)), None)
+
+    def list_matching(self, prefix: str) -> list[Assignment]:
+        """Return the assignments whose ids have a prefix."""
+        return self._select("id BETWEEN ? AND ?", prefix, f"{prefix}\x7f")
+
+    def list_open(self) -> list[Assignment]:
+        """Return the unfinished assignments of all requesters, oldest first."""
+        return self._select(_IS_OPEN)
+
+    def list_failed(self) -> list[Assignment]:
+        """Return the failed assignments, oldest first."""
+        return self._select("state = 'failed'")
+
+    def list_all(self) -> list[Assignment]:
+        """Return the assignments in any state, oldest first."""
+        return self._select("1")
+
+    def _select(self, condition: str, *values: object) -> list[Assignment]:
+        sql = f"SELECT {_COLUMNS} FROM assignment WHERE {condition} ORDER BY added_at, rowid"
+        return [Assignment(*row) for row in self._db.read(sql, *values)]
+
+    def prune(self, before_ms: int) -> None:
+        """Delete the assignments that were done or cancelled before a wall-clock time."""
+        sql = "DELETE FROM assignment WHERE state IN ('done', 'cancelled') AND updated_at < ?"
+        self._db.write(sql, before_ms)
+
+    def readdress(self, item_id: str, audience: str, state: str) -> None:
+        """Take a local question out of any page, and give it an audience and an item's state."""
+        self._db.write(
+            "UPDATE item SET audience = ?, state = ?, epoch = NULL, seq = NULL, position = NULL,"
+            " processed_at = NULL WHERE id = ? AND is_local = 1"
+            " AND state NOT IN ('cancelled', 'erased')",
+            audience,
+            state,
+            item_id,
+        )
+
+
+def get_target_address(peer: LocalPeer, target: str) -> str:
+    """Return the audience under which a question for a target is stored until it is assigned."""
+    return target if "@" in target else f"{target}@{peer.identity.cluster}"
+
+
+def store_unassigned(peer: LocalPeer, items: Sequence[Item], target: str, terms: Terms) -> None:
+    """Store questions without sending them. Requires a transaction.
+
+    Args:
+        peer: Their author.
+        items: The questions.
+        target: See `Assignment`.
+        terms: Their conditions.
+    """
+    now_ms = peer.clock.wall_ms()
+    peer.home.sent.add(items, get_target_address(peer, target), now_ms, state=UNASSIGNED)
+    for item in items:
+        assert isinstance(item.body, Question)
+        assignment = Assignment(
+            item.id,
+            peer.address,
+            target,
+            "blocked" if terms.after else "queued",
+            truncate(item.body.text, limits.listed_chars_max),
+            now_ms,
+            now_ms,
+            item.head.priority,
+            item.body.goal or "",
+            item.body.parent or "",
+            terms.after,
+            terms.after_peer,
+            is_offer=terms.is_offer,
+        )
+        peer.home[AssignmentStore].save(assignment)
