@@ -19,16 +19,13 @@ from peer.trust.governance.admissions import list_coordinated_pools
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError
-from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 
 
 def _sync_tasks(tick: Tick) -> None:
     """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
     peer, authorization, report = tick.peer, tick.authorization, tick.report
     member = authorization.member
-    in_squad = member is not None and any(
-        role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
-    )
+    in_squad = member is not None and bool(member.squads)
     has_offer = peer.settings[WORK].worker != "auto"
     has_fault = peer.home.problems.list_open("machine_fault")
     if in_squad or has_offer or has_fault or has_any_task(peer.home.db):

@@ -16,6 +16,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     describe_squad,
     is_owner_squad,
+    list_memberships,
     list_squads_of,
 )
 from peer.trust.policy import (
@@ -33,8 +34,9 @@ from soma_protocol.records import replace
 
 
 def list_machine_squads(peer: LocalPeer, address: str) -> tuple[str, ...]:
-    """Return the squads of the member with a full address, or for an agent those of its host."""
-    return list_squads_of(peer, _find_machine(peer, address))
+    """Return the squads of the member with a full address, and for an agent also its host's."""
+    squads = list_squads_of(peer, _find_machine(peer, address))
+    return tuple(dict.fromkeys((*squads, *list_memberships(peer, address))))
 
 
 def _find_machine(peer: LocalPeer, address: str) -> str:

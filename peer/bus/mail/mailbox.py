@@ -249,9 +249,9 @@ class Mailbox:
                 required.setdefault(message.id, set()).add(message.details["squad"])
         if not required:
             return messages
-        from peer.trust.governance.squads import load_own_squads
+        from peer.trust.governance.squads import load_own_memberships
 
-        squads = load_own_squads(self.home, self.identity)
+        squads = load_own_memberships(self.home, self.identity)
         return [message for message in messages if required.get(message.id, set()).issubset(squads)]
 
     def to_messages(self, stored_messages: list[StoredMessage]) -> list[Message]:

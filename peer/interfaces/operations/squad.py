@@ -1,8 +1,9 @@
-"""`peer squad`: manage the groups of members that trust each other."""
+"""`peer squad`: manage the named groups of machines and agents."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import combinations
 
 from peer.home.text import Row
 from peer.interfaces.operation import Result, operation
@@ -14,11 +15,17 @@ from peer.membership.stewards.squads import (
     update_squad,
 )
 from soma_protocol.errors import NotFoundError
+from soma_protocol.governance.documents import Roster
+from soma_protocol.page import ALL
 
 
 @operation("squad add", signs=True, examples=["peer squad add dev core scout"])
 def add_members(signing: SigningSession, squad: str, names: Sequence[str]) -> Result[Row]:
-    """Add members to a new or existing squad."""
+    """Add machines or agents to a new or existing squad.
+
+    Its machines trust each other and share tasks. An agent gets the squad's mail and insights, but
+    keeps the trust of its own machine. The squad's name is an address for `peer send`.
+    """
     changed, _ = signing.retry_on_conflict(lambda: update_squad(signing, squad, names, add=True))
     return _report(signing, squad, changed)
 
@@ -27,7 +34,7 @@ def add_members(signing: SigningSession, squad: str, names: Sequence[str]) -> Re
 def name_coordinator(signing: SigningSession, squad: str, name: str) -> Result[Row]:
     """Let a member of SQUAD that stays on coordinate its new tasks."""
     member = include_invited(load_draft_roster(signing)).get_member(name)
-    if member is None or squad not in member.squads:
+    if member is None or squad not in member.memberships:
         raise NotFoundError(
             f"{name} is not in the squad {squad}", f"add it with `peer squad add {squad} {name}`"
         )
@@ -46,13 +53,30 @@ def remove_members(signing: SigningSession, squad: str, names: Sequence[str]) ->
 
 def _report(signing: SigningSession, squad: str, changed: list[str]) -> Result[Row]:
     """Describe a squad after a change, including the peers that are invited to it."""
-    squads = describe_squads(include_invited(load_draft_roster(signing)))
-    row = squads.get(squad, {"members": [], "coordinator": None})
+    roster = include_invited(load_draft_roster(signing))
+    row = describe_squads(roster).get(squad, {"members": [], "coordinator": None})
     lines = [f"the squad {squad} has {', '.join(row['members']) or 'no members'}"]
     if row["coordinator"]:
         lines.append(f"{row['coordinator']} coordinates its new tasks")
-    elif row["members"]:
+    elif any(squad in member.squads for member in roster.members if member.active):
         command = f"`peer squad coordinator {squad} NAME`"
         lines.append(f"to let its tasks continue while you are offline: {command}")
     lines.append("peers see the change at their next tick" if changed else "nothing has changed")
-    return Result({"squad": squad, "changed": changed, **row}, lines)
+    fields = {"squad": squad, "changed": changed, **row}
+    return Result(fields, lines, [*_list_warnings(roster, squad, row["members"])])
+
+
+def _list_warnings(roster: Roster, squad: str, names: Sequence[str]) -> Iterator[str]:
+    """Yield the reasons why mail to a squad will not reach its members."""
+    namesake = roster.get_member(squad)
+    if names and (squad == ALL or (namesake and namesake.active and not roster.is_owner(squad))):
+        yield f"the address {squad} is taken, so no mail reaches this squad; use another name"
+    members = [member for member in roster.members if member.name in names]
+    machines = [*filter(None, map(roster.find_machine, members))]
+    for first, second in combinations(machines, 2):
+        if first != second and {*first.squads}.isdisjoint(second.squads):
+            yield (
+                f"{first.name} and {second.name} do not trust each other, and neither do their "
+                f"agents; to change that: `peer squad add {squad} {first.name} {second.name}`"
+            )
+            return

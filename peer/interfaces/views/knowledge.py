@@ -14,7 +14,7 @@ from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
 from peer.knowledge.insights.scope import describe_caller
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
-from peer.trust.governance.squads import load_own_squads
+from peer.trust.governance.squads import load_own_memberships
 from soma_protocol.records import replace
 
 
@@ -37,7 +37,7 @@ def search_knowledge(
     home = peer.home
     if (context := describe_caller(home, peer.caller)) and not context.may_read_private:
         query = replace(query, private=False)
-    squads = load_own_squads(home, peer.identity) if home.nodes.has_squad_items() else ()
+    squads = load_own_memberships(home, peer.identity) if home.nodes.has_squad_items() else ()
     search = KnowledgeSearch(
         home,
         peer.address,

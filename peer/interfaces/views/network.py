@@ -184,7 +184,7 @@ def _member_row(member: Member) -> Row:
         "fingerprint": active[0] if active else None,
         "keys": len(member.keys),
         "reuse_count": member.reuse_count,
-        "squads": list(member.squads),
+        "squads": list(member.memberships),
     }
 
 

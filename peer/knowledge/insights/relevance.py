@@ -36,7 +36,7 @@ from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.muting import filter_unmuted, list_muted
-from peer.trust.governance.squads import list_own_squads
+from peer.trust.governance.squads import list_memberships
 from peer.trust.policy import Action, allows, build_classifier
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import Belief
@@ -165,7 +165,7 @@ class TextMatches:
 
 def build_scope(peer: LocalPeer, repository: str | None) -> Scope:
     """Return the scope of the local peer's agent when it works in a repository, or in none."""
-    return Scope(repository, list_own_squads(peer))
+    return Scope(repository, list_memberships(peer, peer.address))
 
 
 def match_insights(

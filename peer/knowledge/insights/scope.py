@@ -14,7 +14,8 @@ from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository, normalize_url
 from peer.home.storage import Home
 from peer.knowledge.hooks import CallerContext, KnowledgeHooks
-from peer.trust.governance.squads import list_own_squads
+from peer.trust.governance.squads import list_memberships, list_squad_addressees
+from peer.trust.policy import Party, classify
 from soma_protocol.errors import UsageError
 
 _COMMIT = r"[0-9a-f]{40}|[0-9a-f]{64}"
@@ -77,9 +78,9 @@ def find_caller_directory(peer: LocalPeer) -> str | None:
 
 def check_own_squad(peer: LocalPeer, squad: str) -> str:
     """Return a squad's name, or raise UsageError if the local peer is not a member."""
-    if squad not in list_own_squads(peer):
+    if squad not in list_memberships(peer, peer.address):
         refresh_if_reachable(peer)  # A steward may have added the peer since its last tick.
-    if squad not in list_own_squads(peer):
+    if squad not in list_memberships(peer, peer.address):
         raise UsageError(
             f"{peer.name} is not in the squad {squad[:40]!r}; `peer network show` shows the squads"
         )
@@ -113,8 +114,20 @@ def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str
         source_ids: The items that the insight supersedes.
 
     Raises:
-        UsageError: The author is not in that squad.
+        UsageError: Neither the author nor, if that is a machine, an agent of its user is in it.
     """
     inherited = set[str]().union(*peer.home.nodes.find_squads(source_ids).values())
     chosen = squad or min(inherited, default=None)
-    return None if chosen is None else check_own_squad(peer, chosen)
+    if chosen is None or _has_own_agent(peer, chosen):
+        return chosen
+    return check_own_squad(peer, chosen)
+
+
+def _has_own_agent(peer: LocalPeer, squad: str) -> bool:
+    """Return whether the local peer is a machine whose user has an agent in a squad."""
+    if is_agent_home(peer.home):
+        return False
+    if not list_squad_addressees(peer, squad):
+        refresh_if_reachable(peer)
+    members = list_squad_addressees(peer, squad)
+    return any(classify(peer, address) is Party.OWN_AGENT for address in members)

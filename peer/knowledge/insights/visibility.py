@@ -42,7 +42,7 @@ from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.audiences import find_restriction, may_read_restricted
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_policy
-from peer.trust.governance.squads import list_common_squads, load_own_squads
+from peer.trust.governance.squads import list_common_memberships, load_own_memberships
 from peer.trust.policy import Action, allows, list_writers
 from soma_protocol.messages import Answer, Item, Question, Retraction
 from soma_protocol.page import RESTRICTED
@@ -61,7 +61,7 @@ def filter_visible(
         nodes: The candidate items.
     """
     knowledge = peer.home[KnowledgeStore]
-    candidates = filter_by_squads(peer.home, list_common_squads(peer, readers), nodes)
+    candidates = filter_by_squads(peer.home, list_common_memberships(peer, readers), nodes)
     answers = [node for node in candidates if node.kind == Answer.kind]
     citations = {answer.id: _list_citations(answer) for answer in answers}
     cited_ids = {item_id for cited in citations.values() for item_id in cited}
@@ -126,7 +126,7 @@ def build_owner_beliefs(
         now_ms: The wall-clock time.
         agent_peer: The open peer if the view is for an agent, which sees no untrusted items.
     """
-    squads = load_own_squads(home, identity) if home.nodes.has_squad_items() else ()
+    squads = load_own_memberships(home, identity) if home.nodes.has_squad_items() else ()
 
     def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         visible = filter_by_squads(home, squads, nodes)

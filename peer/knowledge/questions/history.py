@@ -25,7 +25,7 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
-from peer.trust.governance.squads import list_own_squads
+from peer.trust.governance.squads import list_memberships
 from peer.trust.policy import Action, allows
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.messages import Answer, Item, Question, Research
@@ -271,7 +271,7 @@ def list_recent_questions(
     nodes = peer.home.nodes.list_questions(first_day, MAX_QUESTIONS, ids)
     return [
         QuestionHistory(peer, node, threads)
-        for node in filter_by_squads(peer.home, list_own_squads(peer), nodes)
+        for node in filter_by_squads(peer.home, list_memberships(peer, peer.address), nodes)
     ]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_insight_date
 from peer.knowledge.insights.relevance import Scope, match_insights
-from peer.trust.governance.squads import list_own_squads, list_squads_of
+from peer.trust.governance.squads import list_memberships
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question
 
@@ -28,9 +28,9 @@ def find_answering_insight(
         readers: The full addresses of the other peers that will see the answer; none if the local
             peer asks. They are not sent their own insights, or those that they already know.
     """
-    if question.squad not in (None, *list_own_squads(peer)):
+    if question.squad not in (None, *list_memberships(peer, peer.address)):
         return None
-    squads = [set(list_squads_of(peer, address)) for address in readers or [peer.address]]
+    squads = [set(list_memberships(peer, address)) for address in readers or [peer.address]]
     scope = Scope(
         question.repository, set.intersection(*squads), any_repository=question.repository is None
     )

@@ -22,7 +22,7 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.trust.governance.authorization import get_authorization, list_live_members
-from peer.trust.governance.squads import list_squads_of
+from peer.trust.governance.squads import list_memberships
 from peer.trust.policy import Action, allows
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
@@ -61,7 +61,7 @@ def select_researcher(
         for address, neighbour in list_live_members(peer).items()
         if neighbour.agent and address not in excluded
         if allows(peer, Action.SHOW_TEXT, address) and not scorer.is_discredited(address)
-        if question.squad in (None, *list_squads_of(peer, address))
+        if question.squad in (None, *list_memberships(peer, address))
     ]
     if not candidates or len(assignments) >= MAX_ASSIGNMENTS:
         return None
@@ -155,7 +155,7 @@ def resolve_responders(
                 f"no peer named {name} in {peer.identity.cluster}; list the members with `peer "
                 "member list`"
             )
-        if squad and squad not in list_squads_of(peer, peer.full_address(name)):
+        if squad and squad not in list_memberships(peer, peer.full_address(name)):
             raise UsageError(f"{name} is not in the squad {squad}; name one of its members")
     if len(addresses) > limits.preferred_peers_max:
         raise UsageError(

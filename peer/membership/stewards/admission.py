@@ -34,6 +34,7 @@ from soma_protocol.governance.documents import (
     AGENT_ROLE_PREFIX,
     COORDINATOR_ROLE_PREFIX,
     LINK_ROLE_PREFIX,
+    SQUAD_ROLE_PREFIX,
     STEWARD_ROLE,
     Member,
     MemberKey,
@@ -180,7 +181,7 @@ def admit_peer(
 def _move_agent(
     roster: Roster, agent: Member, card: Card, host: Member, *, is_stolen: bool
 ) -> Member:
-    """Return an agent with its card's key and no role, or raise `HumanNeededError` (HOSTED-11)."""
+    """Return an agent with its card's key and new host, or raise `HumanNeededError` (HOSTED-11)."""
     if not may_inherit_agent(roster, agent.host, host.name):
         raise HumanNeededError(
             f"{host.name} asks to take over {agent.name}, which is not an agent of its user",
@@ -192,7 +193,7 @@ def _move_agent(
             f"run `peer agent move {agent.name} DIR` there again",
         )
     left_keys = tuple(replace(entry, host=entry.host or agent.host) for entry in agent.keys)
-    agent = replace(agent, keys=left_keys, roles=())
+    agent = replace(agent, keys=left_keys, roles=_list_agent_roles(agent, host))
     return _replace_key(agent, card, "compromised" if is_stolen else "rekey")
 
 
@@ -218,9 +219,15 @@ def _is_own_machine(signing: SigningSession, roster: Roster, host: Member | None
     )
 
 
+def _list_agent_roles(member: Member, host: Member) -> tuple[str, ...]:
+    """Return a member's roles as an agent of `host`. Only an agent keeps its squads."""
+    squads = member.memberships if member.host else ()
+    return (AGENT_ROLE_PREFIX + host.name, *(SQUAD_ROLE_PREFIX + squad for squad in squads))
+
+
 def _add_agent_role(roster: Roster, member: Member, host: Member) -> Member:
     """Return a member as an agent of `host`, or raise `UsageError` if it acts as a machine."""
-    roles = (AGENT_ROLE_PREFIX + host.name,)
+    roles = _list_agent_roles(member, host)
     is_host = any(other.active and other.host == member.name for other in roster.members)
     if is_host or member.roles not in ((), roles):
         raise UsageError(
@@ -644,11 +651,11 @@ def add_role(member: Member, role: str) -> Member:
     """Return a copy of a roster entry with a role added.
 
     Raises:
-        UsageError: The member is an agent (HOSTED-1), or would have too many roles.
+        UsageError: The role is not for an agent (HOSTED-1), or the member would have too many.
     """
-    if member.host:
+    if member.host and not role.startswith(SQUAD_ROLE_PREFIX):
         raise UsageError(
-            f"{member.name} is an agent, which shares the trust of its machine and has no roles",
+            f"{member.name} is an agent, and only a machine can have the role {role}",
             f"name {member.host} instead",
         )
     roles = tuple(dict.fromkeys((*member.roles, role)))

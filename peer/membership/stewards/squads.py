@@ -2,7 +2,8 @@
 
 A squad exists only as roles in the roster: `squad/NAME` for each member, and `coordinator/NAME` for
 one of them. The coordinator role counts only for an active member of the squad, so a revocation
-ends it without a new roster. Whenever the role is given, it is taken from every other entry.
+ends it without a new roster. Whenever the role is given, it is taken from every other entry. An
+agent can be a member, but not the coordinator.
 
 A user's own machines are the squad that is named after the user's mailbox, which then has the role
 `owner`. Without that role, a squad and a member with the same name are unrelated.
@@ -60,7 +61,7 @@ def describe_squads(roster: Roster) -> dict[str, dict[str, Any]]:
     """
     names_by_squad: dict[str, list[str]] = {}
     for member in roster.members:
-        for squad in member.squads if member.active else ():
+        for squad in member.memberships if member.active else ():
             names_by_squad.setdefault(squad, []).append(member.name)
     return {
         squad: {"members": member_names, "coordinator": roster.get_squad_coordinator(squad)}

@@ -1,4 +1,8 @@
-"""Look up squads in the effective roster. Ticks import this module."""
+"""Look up squads in the effective roster. Ticks import this module.
+
+A squad gives its machines trust and tasks, and all of its members, including agents, its mail and
+its knowledge (SQUAD-9). Only the functions about *memberships* and *addressees* count agents.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +22,36 @@ def list_own_squads(peer: LocalPeer) -> tuple[str, ...]:
     return list_squads_of(peer, peer.address)
 
 
-def load_own_squads(home: Home, identity: Identity) -> tuple[str, ...]:
-    """Return the same as `list_own_squads`, for commands that do not load the peer's key."""
+def list_memberships(peer: LocalPeer, address: str) -> tuple[str, ...]:
+    """Return the squads whose mail and knowledge the peer with a full address gets."""
+    authorization = get_authorization(peer)
+    member = authorization.find_member(peer.short_name(address))
+    if member is not None and member.host and authorization.admits(address):
+        return member.memberships
+    return list_squads_of(peer, address)
+
+
+def list_common_memberships(peer: LocalPeer, addresses: Iterable[str]) -> set[str]:
+    """Return the local peer's memberships that all peers with these full addresses share."""
+    others = (list_memberships(peer, address) for address in addresses)
+    return set(list_memberships(peer, peer.address)).intersection(*others)
+
+
+def list_squad_addressees(peer: LocalPeer, squad: str) -> list[str]:
+    """Return the full addresses of a squad's active machines and agents, without pool workers."""
+    roster = get_authorization(peer).roster
+    return [
+        peer.full_address(member.name)
+        for member in (roster.members if roster else ())
+        if member.active and not member.pool and squad in member.memberships
+    ]
+
+
+def load_own_memberships(home: Home, identity: Identity) -> tuple[str, ...]:
+    """Return the local peer's memberships, for commands that do not load its key."""
     roster = load_effective_roster(home, identity.network, identity.cluster)
     member = roster.get_member(identity.name) if roster else None
-    return member.squads if member and member.active else ()
+    return member.memberships if member and member.active else ()
 
 
 def list_squads_of(peer: LocalPeer, address: str) -> tuple[str, ...]:

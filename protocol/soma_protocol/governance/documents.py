@@ -392,14 +392,18 @@ class Member:
         return get_worker_pool(self.name)
 
     @property
-    def squads(self) -> tuple[str, ...]:
-        """The names of the squads that the member belongs to. An agent has none (HOSTED-1)."""
-        squads = tuple(
+    def memberships(self) -> tuple[str, ...]:
+        """The names of the squads whose mail and knowledge the member gets (SQUAD-9)."""
+        return tuple(
             role.removeprefix(SQUAD_ROLE_PREFIX)
             for role in self.roles
             if role.startswith(SQUAD_ROLE_PREFIX)
         )
-        return () if squads and self.host else squads
+
+    @property
+    def squads(self) -> tuple[str, ...]:
+        """The `memberships` that confer trust and tasks. Those of an agent do not (HOSTED-1)."""
+        return () if self.host else self.memberships
 
 
 TicketPurpose = Literal["machine", "bridge", "pool"]
@@ -594,7 +598,7 @@ class Roster:
         """
         roles = {SQUAD_ROLE_PREFIX + squad, COORDINATOR_ROLE_PREFIX + squad}
         holders = (member for member in self.members if roles.issubset(member.roles))
-        return next((member.name for member in holders if member.active), None)
+        return next((member.name for member in holders if member.active and not member.host), None)
 
     def have_same_user(self, first: str, second: str) -> bool:
         """Return whether the members with two names are the same one, or machines of one user."""

@@ -177,7 +177,8 @@ def test_revoked_agent_returns_with_a_new_key(laptop: Machine) -> None:
 def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
     """HOSTED-1."""
     laptop.add_agent("aide")
-    laptop("squad", "add", "dev", "aide", code=2)
+    laptop("squad", "add", "dev", "aide")
+    laptop("squad", "coordinator", "dev", "aide", code=2)
     laptop("member", "invite", "guest", "--admitted-by", "aide", code=2)
     laptop("config", "schedule", "5m", "--as", "aide", code=2)
     for selection in ((), ("--as", "aide")):
