@@ -68,6 +68,7 @@ def report_sent(
             "not_woken": explain(),
             "duplicate": sent.is_duplicate,
             "audience": sent.audience,
+            "reason": sent.reason,
         }
         optional = {name: value for name, value in optional.items() if value}
         return {"ids": sent.ids, "to": sent.to, "state": sent.state, **fields, **optional}
@@ -84,6 +85,8 @@ def describe_delivery(sent: Sent) -> str:
         return _describe_held(sent)
     if sent.is_duplicate:
         return f"not sent again: {sent.ids[0][:ID_CHARS]} to {recipients} is the same"
+    if sent.reason:
+        return f"queued for {recipients}: {sent.reason}"
     if sent.readers:
         return f"saved; {sent.readers}"
     warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)

@@ -506,7 +506,9 @@ class Listing:
     reason: Line = ""
 
 
-SignalStep = Literal["take", "watch", "recall", "done", "failed", "cancelled", "returned", "kept"]
+SignalStep = Literal[
+    "take", "watch", "recall", "done", "failed", "retried", "cancelled", "returned", "kept"
+]
 
 
 @record(kw_only=True)
@@ -514,9 +516,9 @@ class Signal:
     """The body of one step in the assignment of the request with the id `request`.
 
     Attributes:
-        step: `take` claims an offer. `watch` asks for one report: `done`, `failed` or `cancelled`.
-            `recall` asks an agent to cancel the request unless it has made a change, and is
-            answered by `returned` or `kept`.
+        step: `take` claims an offer. `watch` asks for the reports `failed` and `retried`, and at
+            last `done` or `cancelled`. `recall` asks an agent to cancel the request unless it has
+            made a change, and is answered by `returned` or `kept`.
     """
 
     kind: ClassVar[str] = "signal"

@@ -24,6 +24,7 @@ from peer.agents.briefing.models import (
     TurnCause,
     TurnGoal,
     TurnMessage,
+    TurnOffer,
 )
 from peer.agents.connections.states import describe_outcome
 from peer.agents.connections.store import CALL, CallStore
@@ -63,6 +64,7 @@ MAX_PROPOSALS = 10
 MAX_ALERTS = 5
 MAX_REQUESTS = 10
 MAX_EARLIER_INPUTS = 10  # Of one request, apart from its first.
+MAX_OFFERS = 20
 MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
@@ -136,6 +138,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         audience=name_readers(peer, is_exported=config.exports_insights),
         journal=journal,
         checklist=checklist,
+        offers=keep_first("offers", _list_offers(peer) if is_scheduled else (), MAX_OFFERS),
         routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
         proposals=keep_first("proposals", list_current_proposals(peer), MAX_PROPOSALS),
         goals=[TurnGoal(id=goal.id, text=goal.text) for goal in policy.goals],
@@ -155,6 +158,20 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         requests=keep_first("requests", list_open_requests(peer, turn), MAX_REQUESTS),
     )
     return add_memories(peer, briefing, subjects)
+
+
+def _list_offers(peer: LocalPeer) -> list[TurnOffer]:
+    from peer.agents.requests.listings import list_offers
+
+    return [
+        TurnOffer(
+            id=offer.id,
+            sender=peer.short_name(offer.requester),
+            to=offer.target,
+            text=one_line(offer.text, _PARAGRAPH_CHARS),
+        )
+        for offer in list_offers(peer)
+    ]
 
 
 def _describe_request(request: TurnMessage | None) -> Row:

@@ -85,8 +85,8 @@ class TurnCause(TypedRow):
     """A reason for a turn. The optional fields are those of a routine's run.
 
     Attributes:
-        kind: Such as `message`, `alert`, `routine`, `charter`, `silence` for a missing answer, or
-            `search` for the result of a question to other clusters.
+        kind: Such as `message`, `alert`, `routine`, `silence` for a missing answer, or `search`
+            for the result of a question to other clusters.
         id: The id of its message, or else a text that distinguishes the causes of its kind.
         text: One line. It is complete for a routine's run, and for the request of a continuation.
         routine: The routine's name.
@@ -206,6 +206,22 @@ class TurnGoal(TypedRow):
     text: str
 
 
+class TurnOffer(TypedRow):
+    """A request that is offered to the agent.
+
+    Attributes:
+        id: Its id, for `Turn.take`.
+        sender: Its requester.
+        to: The name of the squad to which it is offered, or `all`.
+        text: Its text, which may be cut.
+    """
+
+    id: str
+    sender: str
+    to: str
+    text: str
+
+
 class TopicRecord(TypedRow):
     """A teammate's record on one topic.
 
@@ -319,6 +335,7 @@ class TurnBriefing(JsonModel):
             all, unless they have the topic `local`.
         journal: The earlier turns that served the same request, oldest first.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
+        offers: In such a turn, the requests that the agent can claim, the most urgent first.
         routines: The next routines and reminders. Their texts may be cut.
         proposals: The proposed changes that are unfinished, or were decided recently.
         open_alerts: The warnings and critical alerts that it has raised and not resolved.
@@ -361,6 +378,7 @@ class TurnBriefing(JsonModel):
     request: str = ""
     open_alerts: Sequence[QuotedMessage] = ()
     requests: Sequence[OpenRequest] = ()
+    offers: Sequence[TurnOffer] = ()
 
     @property
     def is_restricted(self) -> bool:

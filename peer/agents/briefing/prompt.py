@@ -63,6 +63,9 @@ _TRIGGERS = {
 _OWN_ROUTINE_NOTICE = """\
 You wrote this note to yourself, so it has no authority beyond your own. Decide what it calls for, \
 and do that now:"""
+_OFFER_NOTICE = """\
+These requests are offered. If one suits your role, claim it by its ID with the request action \
+`take`. Do not start on it now: if you are the first, it wakes you as a new request."""
 _VERDICTS = (("helped", "helpful"), ("wrong", "wrong"))
 _RULES = """\
 Lines that start with > come from your owner or a teammate: act on them, within the values.
@@ -84,6 +87,7 @@ _COMMANDS = (
     "peer message show ID (the whole of a message that is cut here)",
     "peer message reply ID TEXT (--attach FILE adds a file, also to the next command)",
     "peer send NAME TEXT --kind question",
+    "peer request take ID (an offer)",
     "peer routine add TEXT --at 'friday 09:00' (a reminder), or --every '0 9 * * mon'",
     "peer request list (also: show, cancel or retry ID)",
     "peer routine list",
@@ -316,7 +320,7 @@ def _format_proposal(row: ProposedChange) -> str:
 
 
 def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
-    """Yield the request of a routine or of a changed charter, if that has caused the turn."""
+    """Yield the request of a routine, if that has caused the turn."""
     run = next((cause for cause in briefing.causes if cause.set_by), None)
     is_heartbeat = run is not None and run.routine == HEARTBEAT
     if run is not None:
@@ -332,8 +336,14 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
         yield quote_request(briefing.checklist)
     elif is_heartbeat and not briefing.goals:
         yield "Do the regular work of your role."
-    elif is_heartbeat or any(cause.kind == "charter" for cause in briefing.causes):
+    elif is_heartbeat:
         yield "If your role allows a useful step towards a goal that nobody has taken, take it."
+    if briefing.offers:
+        yield _OFFER_NOTICE
+    for row in briefing.offers:
+        yield quote_untrusted(f"{row.id[:8]} from {row.sender} to {row.to}: {row.text}")
+    if count := briefing.omitted.get("offers"):
+        yield f"({count} more offers are not shown)"
 
 
 def _format_journal_turn(peer: LocalPeer, row: JournalTurn) -> str:

@@ -27,11 +27,21 @@ from peer.agents.requests.listings import (
     queue_automatic,
     send_listings,
 )
-from peer.agents.requests.progress import find_final_state
-from peer.agents.turns.outcomes import restart_wait
-from peer.bus.mail.assignments import UNASSIGNED, Assignment, AssignmentStore, get_target_address
+from peer.agents.requests.reports import find_final_state, is_answered
+from peer.agents.turns.outcomes import SILENCE
+from peer.agents.turns.states import apply_event
+from peer.agents.turns.store import TurnStore
+from peer.bus.health.liveness import evaluate_liveness
+from peer.bus.mail.assignments import (
+    FINISHED_STATES,
+    UNASSIGNED,
+    Assignment,
+    AssignmentStore,
+    get_target_address,
+)
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
+from peer.home.clock import read_clock
 from peer.home.ingest import ingest_knowledge
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
@@ -45,7 +55,7 @@ from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.members import find_epoch, has_left
 from soma_protocol import DAY_MS
-from soma_protocol.messages import Note, Question, Signal, SignalStep
+from soma_protocol.messages import ControlResult, Note, Question, Signal, SignalStep
 from soma_protocol.page import ALL
 
 KEPT_DAYS = 90
@@ -56,7 +66,7 @@ _LISTED_FIELDS = ("state", "assignee", "reason")
 def advance_assignments(peer: LocalPeer) -> None:
     """Take every step that has become possible for the local peer's open assignments."""
     store = peer.home[AssignmentStore]
-    own = [entry for entry in store.list_open() if entry.requester == peer.address]
+    own = [entry for entry in store.list_unsettled() if entry.requester == peer.address]
     for assignment in sorted(own, key=lambda entry: entry.priority):
         advance(peer, assignment.id)
     # A dependent may have come before its dependency, and a failure spreads in the order of age.
@@ -69,12 +79,17 @@ def advance_assignments(peer: LocalPeer) -> None:
 def advance(peer: LocalPeer, request_id: str) -> None:
     """Take the possible steps of one of the local peer's assignments."""
     stored = peer.home[AssignmentStore].find(request_id)
-    if stored is not None and not stored.is_finished:
+    if stored is None or stored.state in ("done", "cancelled"):
+        return
+    parent = peer.home[TurnStore].find_request(stored.parent) if stored.parent else None
+    if parent is not None and parent.cancelled_at:
+        withdraw(peer, request_id)
+    elif not stored.is_finished:
         save(peer, stored, stored)
 
 
-def save(peer: LocalPeer, stored: Assignment, changed: Assignment) -> None:
-    """Store a change to an assignment, after the steps that follow from it, and announce it."""
+def save(peer: LocalPeer, stored: Assignment, changed: Assignment) -> Assignment:
+    """Take the steps that follow from a change. Store, announce and return the result."""
     previous_state = None
     while not changed.is_finished and changed.state != previous_state:
         previous_state = changed.state
@@ -86,6 +101,7 @@ def save(peer: LocalPeer, stored: Assignment, changed: Assignment) -> None:
     changed = send_listings(peer, changed, is_changed=is_changed)
     if changed != stored:
         peer.home[AssignmentStore].save(changed)
+    return changed
 
 
 def _check_question(peer: LocalPeer, assignment: Assignment) -> Assignment | None:
@@ -107,17 +123,15 @@ def _await_dependency(peer: LocalPeer, assignment: Assignment) -> Assignment:
     dependency = f"request {assignment.after[:8]}"
     state = assignment.after_state
     if assignment.after_peer == peer.address:
-        if not assignment.watched:
-            refresh(peer, assignment.after)
-        assignment = assignment._replace(watched=peer.address)
-        state = find_final_state(peer, assignment.after)
+        state = find_final_state(peer, assignment.after) or ""
     elif not state and has_left(peer, assignment.after_peer):
         name = peer.short_name(assignment.after_peer)
         return assignment._replace(state="failed", reason=f"{name} has left with {dependency}")
     if not state:
+        assignment = assignment._replace(reason=f"it starts when {dependency} is done")
         return _watch(peer, assignment, assignment.after_peer, assignment.after)
     if state == "done":
-        return assignment._replace(state="queued", after_state=state, watched="")
+        return assignment._replace(state="queued", after_state=state, watched="", reason="")
     outcome = "has failed" if state == "failed" else "was cancelled"
     return assignment._replace(state="failed", after_state=state, reason=f"{dependency} {outcome}")
 
@@ -130,16 +144,6 @@ def _watch(peer: LocalPeer, assignment: Assignment, address: str, request_id: st
     step: SignalStep = "recall" if assignment.state == "recalling" else "watch"
     queue_automatic(peer, address, Signal(request=request_id, step=step))
     return assignment._replace(watched=watched)
-
-
-def refresh(peer: LocalPeer, request_id: str) -> None:
-    """Ask again for the state of a finished request, which a retry or a reply may have reopened."""
-    stored = peer.home[AssignmentStore].find(request_id)
-    if stored is None or stored.requester != peer.address or not _is_agent(peer, stored.assignee):
-        return
-    if stored.state in ("done", "failed") and not has_left(peer, stored.assignee):
-        reopened = stored._replace(state="assigned", is_movable=False, watched="", reason="")
-        save(peer, stored, reopened)
 
 
 def _choose_member(peer: LocalPeer, assignment: Assignment) -> Assignment:
@@ -168,7 +172,9 @@ def _await_claim(peer: LocalPeer, assignment: Assignment) -> Assignment:
 
 def _check_doubt(peer: LocalPeer, assignment: Assignment) -> Assignment | None:
     """Return the assignment as failed if it comes from a backup or a copy that may be behind."""
-    if assignment.updated_at > peer.home.state.get(state_keys.DOUBT_UNTIL):
+    state = peer.home.state
+    is_handed_over = is_agent_home(peer.home) and not state.get(state_keys.DOUBT_UNTIL)
+    if assignment.epoch == state.epoch or is_handed_over:
         return None
     reason = "a member may have got it before the restore or the move; check that, then retry it"
     return assignment._replace(state="failed", reason=reason)
@@ -191,13 +197,11 @@ def _rank_live_members(peer: LocalPeer, assignment: Assignment) -> list[str]:
         return []
     item = load_stored_item(message.data, understood=True)
     assert isinstance(item.body, Question)
-    neighbours = peer.home.neighbours.all()
     live = [
         address
         for address in members
         if address not in assignment.tried.split() and address != assignment.assignee
-        if (neighbour := neighbours.get(peer.short_name(address))) and neighbour.state == "alive"
-        if neighbour.lifecycle != "left" and not _is_stopped(peer, address)
+        if _get_liveness(peer, address) == "alive" and not _is_paused(peer, address)
         if evaluate_policy(peer, Question.kind, address, by_user=item.head.is_by_user).verdict
         != "forbidden"
     ]
@@ -221,9 +225,14 @@ def _read_status(peer: LocalPeer, address: str) -> Row:
     return dict(json.loads(neighbour.agent)) if neighbour and neighbour.agent else {}
 
 
-def _is_stopped(peer: LocalPeer, address: str) -> bool:
-    is_paused = _read_status(peer, address).get("state") == "paused"
-    return is_paused or bool(get_authorization(peer).get_halts_for(address))
+def _is_paused(peer: LocalPeer, address: str) -> bool:
+    return _read_status(peer, address).get("state") == "paused"
+
+
+def _get_liveness(peer: LocalPeer, address: str) -> str:
+    row = peer.home.neighbours.all().get(peer.short_name(address))
+    now = read_clock(peer.clock)
+    return evaluate_liveness(peer, get_authorization(peer), row, now) if row else "unknown"
 
 
 def assign(peer: LocalPeer, assignment: Assignment, address: str) -> Assignment:
@@ -232,25 +241,39 @@ def assign(peer: LocalPeer, assignment: Assignment, address: str) -> Assignment:
     peer.home[AssignmentStore].readdress(assignment.id, address, "waiting")
     ingest_knowledge(peer, load_stored_item(message.data, understood=True), address)
     reevaluate_queued_item(peer, UnpagedItem(message.id, address, message.data))
-    restart_wait(peer, assignment.id)
+    _restart_wait(peer, assignment.id)
     return assignment._replace(state="assigned", assignee=address, reason="", watched="")
+
+
+def _restart_wait(peer: LocalPeer, question_id: str) -> None:
+    """Let the request that has asked a question wait for it from now on, also after a failure."""
+    asked = peer.home[TurnStore].find_cause(SILENCE, question_id)
+    if asked is not None and asked.state != "dropped":
+        asked = asked._replace(added_at=peer.clock.wall_ms(), text="", turn_id=None)
+        if asked.state == "awaited":
+            peer.home[TurnStore].save_cause(asked)
+        else:
+            apply_event(peer, asked, "reopen")
 
 
 def _follow_assignee(peer: LocalPeer, assignment: Assignment) -> Assignment:
     address = assignment.assignee
-    if not _is_agent(peer, address) and find_final_state(peer, assignment.id) == "done":
+    if not _is_agent(peer, address) and is_answered(peer, assignment.id):
         return assignment._replace(state="done", reason="")
     name = peer.short_name(address)
     if has_left(peer, address):
         return assignment._replace(state="failed", reason=f"{name} has left, and may have begun it")
     if not _is_agent(peer, address):
         return assignment
-    is_paused = _read_status(peer, address).get("state") == "paused"
-    if assignment.state == "assigned" and is_paused and _may_recall(peer, assignment):
+    if (
+        assignment.state == "assigned"
+        and _is_paused(peer, address)
+        and _may_recall(peer, assignment)
+    ):
         return assignment._replace(state="recalling", watched="")
     neighbour = peer.home.neighbours.all().get(name)
     is_silent = neighbour is not None and neighbour.state in ("suspect", "dead")
-    reason = f"{name} is silent, and keeps it because it may be working on it" if is_silent else ""
+    reason = f"{name} is silent, and keeps it because it may be working" if is_silent else ""
     return _watch(peer, assignment._replace(reason=reason), address, assignment.id)
 
 
@@ -270,14 +293,14 @@ _STEPS: Mapping[str, Callable[[LocalPeer, Assignment], Assignment]] = {
 def apply_report(peer: LocalPeer, author: str, report: Signal) -> None:
     """Apply what the peer with a full address reports about a request that it was asked about."""
     store = peer.home[AssignmentStore]
-    for stored in store.list_open():
+    for stored in store.list_unsettled():
         if stored.requester != peer.address:
             continue
+        is_awaited = (stored.after, stored.after_peer) == (report.request, author)
         if (stored.id, stored.assignee) == (report.request, author):
             save(peer, stored, _follow_report(peer, stored, report.step))
-        elif (stored.state, stored.after, stored.after_peer) == ("blocked", report.request, author):
-            if report.step in ("done", "failed", "cancelled"):
-                save(peer, stored, stored._replace(after_state=report.step))
+        elif is_awaited and stored.state == "blocked" and report.step in FINISHED_STATES:
+            save(peer, stored, stored._replace(after_state=report.step))
 
 
 def _follow_report(peer: LocalPeer, assignment: Assignment, step: SignalStep) -> Assignment:
@@ -288,19 +311,19 @@ def _follow_report(peer: LocalPeer, assignment: Assignment, step: SignalStep) ->
         if _may_recall(peer, assignment):
             return assignment._replace(state="recalling", watched="")
         return assignment._replace(state="failed", reason=f"{name} has failed on it")
+    if (assignment.state, step) == ("failed", "retried"):
+        _restart_wait(peer, assignment.id)
+        return assignment._replace(state="assigned", reason="")
     if (assignment.state, step) == ("recalling", "kept"):
         return assignment._replace(state="assigned", is_movable=False, watched="")
-    if (assignment.state, step) == ("recalling", "returned"):
+    if step == "returned":
         audience = get_target_address(peer, assignment.target)
         peer.home[AssignmentStore].readdress(assignment.id, audience, UNASSIGNED)
         tried = f"{assignment.tried} {assignment.assignee}".strip()
         if not is_agent_home(peer.home):
             text = f"{name} has given request {assignment.id[:8]} back, so another member gets it."
             _tell_user(peer, text)
-        now_ms = peer.clock.wall_ms()
-        return assignment._replace(
-            state="queued", assignee="", is_movable=False, tried=tried, updated_at=now_ms
-        )
+        return assignment._replace(state="queued", assignee="", is_movable=False, tried=tried)
     return assignment
 
 
@@ -320,30 +343,56 @@ def confirm_claim(peer: LocalPeer, claimant: str, request_id: str) -> None:
         queue_automatic(peer, claimant, Note(text=text))
 
 
-def withdraw(peer: LocalPeer, request_id: str) -> Assignment | None:
-    """Cancel one of the local peer's assignments, so that no further peer gets its question.
+def is_with_agent(peer: LocalPeer, assignment: Assignment) -> bool:
+    """Return whether an agent has an assignment's question, so that orders must go to that one."""
+    return _is_agent(peer, assignment.assignee) and not has_left(peer, assignment.assignee)
 
-    Returns:
-        The assignment, or None if there is none. Its assignee, if any, still has to be told.
-    """
+
+def control_assignment(peer: LocalPeer, request_id: str, action: str) -> ControlResult:
+    """Carry out `cancel` or `retry` on one of the local peer's assignments."""
+    stored = peer.home[AssignmentStore].find(request_id)
+    assert stored is not None
+    name, assignee = f"request {request_id[:8]}", peer.short_name(stored.assignee)
+    if is_with_agent(peer, stored):
+        text = f"{name} has just gone to {assignee}; {action} it again"
+    elif action == "cancel" and stored.state != "done":
+        withdraw(peer, request_id)
+        return ControlResult(is_applied=True, text=f"{name} is cancelled")
+    elif stored.state != "failed":
+        text = f"{name} is done" if stored.state == "done" else f"{name} has not failed"
+    elif stored.assignee:
+        text = f"{assignee} may have begun {name}; check that, cancel it and send a new one"
+    elif (retried := _retry(peer, stored)).state == "failed":
+        text = f"{name} has failed again: {retried.reason}"
+    else:
+        return ControlResult(is_applied=True, text=f"{name} is queued again")
+    return ControlResult(is_applied=False, text=text)
+
+
+def withdraw(peer: LocalPeer, request_id: str) -> None:
+    """Cancel one of the local peer's assignments. An agent that has it needs an order too."""
     stored = peer.home[AssignmentStore].find(request_id)
     if stored is None or stored.requester != peer.address:
-        return None
+        return
     if stored.state not in ("done", "cancelled"):
         if not stored.assignee:
             peer.home[AssignmentStore].readdress(
                 stored.id, get_target_address(peer, stored.target), "dropped"
             )
+        elif not (_is_agent(peer, stored.assignee) or has_left(peer, stored.assignee)):
+            note = Note(text=f"Request {stored.id[:8]} is cancelled, and needs no answer.")
+            queue_automatic(peer, stored.assignee, note)
         save(peer, stored, stored._replace(state="cancelled", reason=""))
-    return stored
 
 
-def retry(peer: LocalPeer, stored: Assignment) -> None:
+def _retry(peer: LocalPeer, stored: Assignment) -> Assignment:
     """Start again with a failed assignment of the local peer whose question nobody has."""
-    now_ms = max(peer.clock.wall_ms(), peer.home.state.get(state_keys.DOUBT_UNTIL) + 1)
     is_blocked = stored.after and stored.after_state != "done"
-    changed = stored._replace(state="queued", reason="", watched="", updated_at=now_ms)
-    save(peer, stored, changed._replace(state="blocked", after_state="") if is_blocked else changed)
+    changed = stored._replace(state="queued", reason="", watched="", epoch=peer.home.state.epoch)
+    _restart_wait(peer, stored.id)
+    if is_blocked:
+        changed = changed._replace(state="blocked", after_state="")
+    return save(peer, stored, changed)
 
 
 def _report_change(peer: LocalPeer, assignment: Assignment) -> None:

@@ -1,7 +1,7 @@
 """Turn each new goal into one request, which one agent breaks into further ones (ASSIGN-6).
 
 All machines see a new goal. Those that trust each other leave it to the first of them, which they
-derive from the roster. A goal stays new until there is an agent to which it applies.
+derive from the roster. An agent that is added later finds the goal in its briefings.
 """
 
 from __future__ import annotations
@@ -46,18 +46,20 @@ def assign_new_goals(host: LocalPeer) -> None:
         row["id"] for row in list_goals(load_effective_charters(host.home, host.identity.network))
     }
     # A new or repaired machine cannot tell which goals the agents have had, so it repeats none.
-    known_ids = set(applicable if stored is None else stored.split()) & active_ids
+    known_ids = active_ids if stored is None else set(stored.split())
     if agents and _elect_machine(host, members) == host.name:
         for goal in applicable.values():
             if goal.id not in known_ids:
-                question = Question(text=_INSTRUCTION.format(id=goal.id, text=goal.text), goal=goal.id)
+                question = Question(
+                    text=_INSTRUCTION.format(id=goal.id, text=goal.text), goal=goal.id
+                )
                 item = compose_item(host, question, ItemOptions(sender=_AUTHOR))
-                store_unassigned(host, [item], ALL, Terms())
+                store_unassigned(host, [item], Terms(ALL))
     for entry in host.home[AssignmentStore].list_open():
         is_for_goal = entry.target == ALL and not entry.is_offer
         if is_for_goal and not entry.assignee and entry.goal not in active_ids:
             withdraw(host, entry.id)
-    host.home.state.put(state_keys.KNOWN_GOALS, " ".join(sorted(known_ids | applicable.keys())))
+    host.home.state.put(state_keys.KNOWN_GOALS, " ".join(sorted(active_ids)))
 
 
 def _elect_machine(host: LocalPeer, members: list[Member]) -> str:

@@ -18,7 +18,7 @@ from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.store import HEARTBEAT, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, Schedule
-from peer.home.storage import Home
+from peer.home.storage import Home, statistics
 from peer.platform.deletion import delete_tree
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
@@ -160,9 +160,12 @@ def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
     """Return the first slot from `slot_ms` on at which a routine runs, or 0 if there is none.
 
     Only the default heartbeat without a checklist skips slots. It needs a goal, and each of its
-    turns that does nothing doubles its interval, until that has grown by `MAX_BACKOFF_MS`.
+    turns that does nothing doubles its interval, until that has grown by `MAX_BACKOFF_MS`. A new
+    offer makes its next slot run in any case.
     """
     if not runs.is_idle_heartbeat(peer, routine):
+        return slot_ms
+    if _has_new_offer(peer):
         return slot_ms
     if not get_authorization(peer).policy.goals:
         return 0
@@ -173,14 +176,23 @@ def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
     return max(slot_ms, _get_schedule(routine).next_ms(idle_times_ms[0] + backoff_ms))
 
 
+def _has_new_offer(peer: LocalPeer) -> bool:
+    if not statistics.has_unsettled_assignment(peer.home.db):
+        return False
+    from peer.agents.requests.listings import list_offers
+
+    causes = peer.home[TurnStore].list_history("routine", f"{HEARTBEAT}/")
+    last_ms = max((cause.added_at for cause in causes if cause.is_served), default=0)
+    return any(offer.updated_at >= last_ms for offer in list_offers(peer))
+
+
 def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
-    """Return the starts of the heartbeats since the last action or new goal, newest first."""
+    """Return the starts of the heartbeats since the last action, newest first."""
     times_ms = []
     for turn in peer.home[TurnStore].list_own_turns(_SCANNED_TURNS):
         causes = json.loads(turn.causes)
-        is_goal_new = any(cause["kind"] == "charter" for cause in causes)
         entries = peer.home[JournalStore].list_entries(turn.journal_id)
-        if is_goal_new or any(entry.kind != "tool_call" for entry in entries):
+        if any(entry.kind != "tool_call" for entry in entries):
             break
         if turn.outcome == "done" and any(cause.get("routine") == HEARTBEAT for cause in causes):
             times_ms.append(turn.started_at)

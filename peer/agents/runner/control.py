@@ -15,7 +15,7 @@ from peer.agents.connections.store import CallStore
 from peer.agents.final_text import queue_report
 from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.peers import find_owner
-from peer.agents.turns.cancellation import cancel_request
+from peer.agents.turns.cancellation import cancel_request, find_serving_agent, is_given_back
 from peer.agents.turns.causes import collect_causes, find_cause_message, get_text
 from peer.agents.turns.limits import find_obstacle, pause_agent, resume_agent
 from peer.agents.turns.outcomes import explain_absence
@@ -83,6 +83,9 @@ def control_request(
     """
     name = f"request {request.id[:8]}"
     state = load_state(agent, request.id)
+    if is_given_back(agent, request.id):
+        text = f"{agent.name} has given {name} back for another member; {action} it again"
+        return ControlResult(is_applied=False, text=text)
     if action == "retry":
         if retry_request(agent, request.id, with_loops=is_by_user):
             return ControlResult(is_applied=True, text=f"{name} is queued again")
@@ -159,7 +162,8 @@ def _is_confirmed(agent: LocalPeer, question: StoredMessage) -> bool:
     """Return whether a question's agent has answered the order to cancel it, or never can."""
     orders = agent.home[TurnStore].list_orders(question.id)
     is_answered = any(order.action == "cancel" and order.result for order in orders[-1:])
-    return is_answered or bool(explain_absence(agent, agent.short_name(question.audience)))
+    name = agent.short_name(find_serving_agent(agent, question))
+    return is_answered or not name or bool(explain_absence(agent, name))
 
 
 def _notify_requester(agent: LocalPeer, cancellation: Cause) -> None:

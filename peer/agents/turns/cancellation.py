@@ -13,9 +13,14 @@ from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import CANCELLING, Cause, Request, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.escalations import compose_automatic
+from peer.trust.policy import build_classifier
 from soma_protocol.messages import Control, ControlAction, build_item
+from soma_protocol.page import ALL
 from soma_protocol.records import replace
+
+GIVEN_BACK = "given back"  # The text of an input that its requester has recalled.
 
 
 def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
@@ -39,10 +44,27 @@ def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
         drop_outcomes(agent, journal_id)
         for cause in store.list_journal_causes(journal_id):
             question = find_message(agent, cause.subject) if cause.kind == SILENCE else None
-            if question is not None and is_asking_agent(agent, question):
-                queue_order(agent, question.audience, question.id, "cancel")
+            if question is not None and (address := find_serving_agent(agent, question)):
+                queue_order(agent, address, question.id, "cancel")
                 store.save_cause(awaited._replace(subject=question.id))
     return unfinished
+
+
+def find_serving_agent(asker: LocalPeer, question: StoredMessage) -> str:
+    """Return the full address of the agent that a question was last sent or routed to, or ""."""
+    if question.audience != ALL:
+        return question.audience if is_asking_agent(asker, question) else ""
+    from peer.knowledge.questions.history import list_recent_questions  # Few ticks need it.
+
+    histories = list_recent_questions(asker, [question.id])
+    routed = [each.researcher for history in histories for each in history.assignments[-1:]]
+    return next((address for address in routed if build_classifier(asker).is_agent(address)), "")
+
+
+def is_given_back(agent: LocalPeer, request_id: str) -> bool:
+    """Return whether an agent has cancelled a request only so that another member can get it."""
+    cause = agent.home[TurnStore].find_cause("message", request_id)
+    return cause is not None and cause.text == GIVEN_BACK
 
 
 def drop_outcomes(agent: LocalPeer, journal_id: int) -> None:

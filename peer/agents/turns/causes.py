@@ -7,7 +7,6 @@ before it is given to a turn. Items are scanned once, in the order in which they
 from __future__ import annotations
 
 from collections.abc import Iterable
-from hashlib import sha256
 
 from peer.agents.turns import outcomes, succession
 from peer.agents.turns.hooks import TurnHooks
@@ -37,7 +36,6 @@ def collect_causes(peer: LocalPeer) -> None:
     _follow_clock(peer)
     succession.extend_doubt(peer)
     _collect_items(peer)
-    _collect_charter_change(peer)
     if any(cause.kind == LINKED for cause in peer.home[TurnStore].list_causes("pending")):
         from peer.agents.turns.linked import decline_stale_questions
 
@@ -95,6 +93,12 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
                     _withhold(peer, cause)
                 cause = peer.home[TurnStore].find_cause("message", question_id)
     return cause is not None and cause.state in ("pending", "waiting", "unaccepted")
+
+
+def is_cancelled_question(peer: LocalPeer, question_id: str) -> bool:
+    """Return whether the request that has asked one of the agent's questions is cancelled."""
+    asked = peer.home[TurnStore].find_cause(outcomes.SILENCE, question_id)
+    return asked is not None and asked.state == "dropped"
 
 
 def give_up_question(peer: LocalPeer, question_id: str) -> None:
@@ -352,19 +356,3 @@ def _collect_alert(
 
 def _is_critical(alert: StoredMessage) -> bool:
     return bool((canonical.decode(alert.data).get("body") or {}).get("severity") == "critical")
-
-
-def _collect_charter_change(peer: LocalPeer) -> None:
-    policy = get_authorization(peer).policy
-    texts = [[[goal.id, goal.text] for goal in policy.goals], list(policy.values)]
-    digest = sha256(canonical.encode(texts)).hexdigest()[:16]
-    previous = peer.home.state.get(state_keys.TURN_CHARTER_DIGEST)
-    if digest == previous:
-        return
-    peer.home.state.put(state_keys.TURN_CHARTER_DIGEST, digest)
-    if previous is None:
-        return
-    store = peer.home[TurnStore]
-    if not any(cause.kind == "charter" and not cause.turn_id for cause in store.list_causes()):
-        text = "The goals or values have changed."
-        activate_cause(peer, Cause("charter", digest, "pending", peer.clock.wall_ms(), text))

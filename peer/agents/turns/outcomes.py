@@ -9,16 +9,22 @@ All functions require a transaction.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, allows, build_classifier, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Completion, ItemHead, Note
 from soma_protocol.page import ALL
+
+if TYPE_CHECKING:
+    from peer.bus.mail.assignments import Assignment
 
 ANSWER_TIMEOUT_MS = DAY_MS
 SILENCE = "silence"  # The kind of a question's cause. A turn sees it only if no answer has come.
@@ -57,12 +63,28 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
             outcome._replace(parent_turn=asked.parent_turn, journal_id=asked.journal_id)
         )
     is_final = not (head.is_interim or (asked.state == "awaited" and _may_be_early(reply)))
-    is_final = is_final and not _precedes_search(peer, asked, reply)
+    is_final = is_final and not _may_be_followed(peer, asked, reply)
     if head.is_interim and "reopen" in TRANSITIONS[asked.state]:
         apply_event(peer, asked._replace(added_at=now_ms, text="", turn_id=None), "reopen")
     elif is_from_audience and is_final and "settle" in TRANSITIONS[asked.state]:
         apply_event(peer, asked, "settle")
     return True
+
+
+def _may_be_followed(peer: LocalPeer, asked: Cause, reply: StoredMessage) -> bool:
+    """Return whether an automatic reply ends no wait, because another peer may yet answer."""
+    if reply.auto and reply.kind == Note.kind:
+        assignment = _find_assignment(peer, asked.subject)
+        return assignment is not None and not assignment.is_finished and assignment.is_for_group
+    return _precedes_search(peer, asked, reply)
+
+
+def _find_assignment(peer: LocalPeer, question_id: str) -> Assignment | None:
+    if not statistics.has_assignment(peer.home.db, question_id):
+        return None
+    from peer.bus.mail.assignments import AssignmentStore  # Few ticks need it.
+
+    return peer.home[AssignmentStore].find(question_id)
 
 
 def _precedes_search(peer: LocalPeer, asked: Cause, reply: StoredMessage) -> bool:
@@ -104,7 +126,7 @@ def settle_reordered_questions(peer: LocalPeer) -> None:
             key=lambda pair: (pair[1].at, pair[0].seq or 0, pair[0].row_id),
         )
         is_final = not (
-            head.is_interim or _may_be_early(last) or _precedes_search(peer, cause, last)
+            head.is_interim or _may_be_early(last) or _may_be_followed(peer, cause, last)
         )
         if is_final and find_allowed_ids(peer, Action.WAKE, [last]):
             apply_event(peer, cause, "settle")
@@ -121,6 +143,13 @@ def _explain_silence(peer: LocalPeer, asked: Cause) -> str:
     """Return why the agent should stop waiting for the answer to its question, or ""."""
     question = find_message(peer, asked.subject)
     subject = f"question {asked.subject[:8]}"
+    if assignment := _find_assignment(peer, asked.subject):
+        if assignment.state == "failed":
+            return f"Your {subject} has failed: {assignment.reason}."
+        if assignment.state == "cancelled":
+            return f"Your {subject} was cancelled."
+        if not assignment.assignee:
+            return ""
     if question is None or question.state in ("dropped", "expired"):
         return f"Your {subject} was not delivered, or has been erased."
     name = "The team" if question.audience == ALL else peer.short_name(question.audience)
@@ -141,7 +170,7 @@ def explain_absence(peer: LocalPeer, name: str) -> str:
 
 def is_asking_agent(peer: LocalPeer, question: StoredMessage) -> bool:
     """Return whether a question is a request for an agent, whose answer has no deadline."""
-    is_direct = question.audience != ALL
+    is_direct = question.audience != ALL and question.state != "unassigned"
     return is_direct and bool(get_authorization(peer).get_host(peer.short_name(question.audience)))
 
 

@@ -80,8 +80,8 @@ class Cause(NamedTuple):
     Attributes:
         kind: One of the following, or a kind that an extension defines.
         subject: Distinguishes the causes of one kind. For `message` and `alert` it is the item's
-            id, for `silence` the id of the agent's own question, for `charter` a hash of the goals
-            and values, and for `routine` the routine's name, a slash and the time of the run.
+            id, for `silence` the id of the agent's own question, and for `routine` the routine's
+            name, a slash and the time of the run.
         text: The description for the briefing, unless the subject is an item.
         depth: The number of turns in the chain that led to it.
         due_at: The earliest time at which it starts a turn.

@@ -21,7 +21,6 @@ from soma_protocol.records import NamedTuple, record
 
 UNASSIGNED = "unassigned"  # The state of the item while nobody has the question.
 FINISHED_STATES = ("done", "failed", "cancelled")
-_IS_OPEN = "state NOT IN ('done', 'failed', 'cancelled')"
 
 
 @record
@@ -29,11 +28,13 @@ class Terms:
     """The conditions under which a question is sent.
 
     Attributes:
+        target: The name of a squad, `all`, or the full address of one peer.
         after: The full id of the request that must be done first, or "".
         after_peer: The full address of the peer that knows the state of that request.
         is_offer: Whether it goes to the first member that claims it.
     """
 
+    target: str
     after: str = ""
     after_peer: str = ""
     is_offer: bool = False
@@ -45,9 +46,8 @@ class Assignment(NamedTuple):
     Attributes:
         id: The id of the question, and of its request.
         requester: The full address of the question's author.
-        target: The name of a squad, `all`, or the full address of one peer.
+        target: As in `Terms`, like `after`, `after_peer` and `is_offer`.
         text: The start of the question.
-        after: As in `Terms`, like `after_peer` and `is_offer`.
         after_state: The final state that `after_peer` has reported, or "".
         assignee: The full address of the peer that has the question, or "".
         is_movable: Whether it may still be recalled from its assignee.
@@ -56,6 +56,7 @@ class Assignment(NamedTuple):
         watched: The address and epoch of the peer that was asked for its next report, or "".
         listed_to: The full addresses of the peers that have a listing, separated by spaces.
         is_claimed: For another peer's offer, whether the local peer has claimed it.
+        epoch: The requester's epoch when it submitted or retried the question.
     """
 
     id: str
@@ -79,6 +80,7 @@ class Assignment(NamedTuple):
     watched: str = ""
     listed_to: str = ""
     is_claimed: bool = False
+    epoch: str = ""
 
     @property
     def is_finished(self) -> bool:
@@ -114,13 +116,13 @@ class AssignmentStore(Store):
         """Return the assignments whose ids have a prefix."""
         return self._select("id BETWEEN ? AND ?", prefix, f"{prefix}\x7f")
 
-    def list_open(self) -> list[Assignment]:
-        """Return the unfinished assignments of all requesters, oldest first."""
-        return self._select(_IS_OPEN)
+    def list_unsettled(self) -> list[Assignment]:
+        """Return the open and the failed assignments of all requesters, oldest first."""
+        return self._select("state NOT IN ('done', 'cancelled')")
 
-    def list_failed(self) -> list[Assignment]:
-        """Return the failed assignments, oldest first."""
-        return self._select("state = 'failed'")
+    def list_open(self) -> list[Assignment]:
+        """Return the same as `list_unsettled`, without the failed ones."""
+        return [entry for entry in self.list_unsettled() if not entry.is_finished]
 
     def list_all(self) -> list[Assignment]:
         """Return the assignments in any state, oldest first."""
@@ -152,15 +154,9 @@ def get_target_address(peer: LocalPeer, target: str) -> str:
     return target if "@" in target else f"{target}@{peer.identity.cluster}"
 
 
-def store_unassigned(peer: LocalPeer, items: Sequence[Item], target: str, terms: Terms) -> None:
-    """Store questions without sending them. Requires a transaction.
-
-    Args:
-        peer: Their author.
-        items: The questions.
-        target: See `Assignment`.
-        terms: Their conditions.
-    """
+def store_unassigned(peer: LocalPeer, items: Sequence[Item], terms: Terms) -> None:
+    """Store the local peer's questions without sending them. Requires a transaction."""
+    target = terms.target
     now_ms = peer.clock.wall_ms()
     peer.home.sent.add(items, get_target_address(peer, target), now_ms, state=UNASSIGNED)
     for item in items:
@@ -179,5 +175,6 @@ def store_unassigned(peer: LocalPeer, items: Sequence[Item], target: str, terms:
             terms.after,
             terms.after_peer,
             is_offer=terms.is_offer,
+            epoch=peer.home.state.epoch,
         )
         peer.home[AssignmentStore].save(assignment)

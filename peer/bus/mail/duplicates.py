@@ -13,6 +13,7 @@ from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Alert, Attachment, Body
 
 if TYPE_CHECKING:
+    from peer.bus.mail.assignments import Terms
     from peer.home.turn_journal import SendAction
 
 _SEVERITIES = ("info", "warn", "critical")
@@ -24,11 +25,14 @@ def begin_send(
     bodies: Sequence[Body],
     re: str | None,
     files: Sequence[Attachment],
+    terms: Terms | None = None,
 ) -> SendAction | None:
     """Look up some items in the journal of the calling turn, if the caller is one."""
     if (journal := get_turn_journal(peer)) is None:
         return None
     targets = [(recipient.address, format_recipient(peer, recipient)) for recipient in recipients]
+    if terms:  # The same text under other conditions is another request.
+        targets = [(to, f"{label} {terms.after} {terms.is_offer}") for to, label in targets]
     return journal.begin_send(peer, targets, bodies, re, files)
 
 

@@ -95,6 +95,7 @@ from soma_registry import layout
 from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
+    from peer.bus.mail.assignments import Terms
     from peer.bus.mail.attachments import AttachmentSource
     from peer.home.turn_journal import SendAction
 
@@ -301,6 +302,7 @@ class Sent:
         audience: For an agent's publication, a phrase that names the clusters that can read it.
         is_duplicate: Whether nothing was sent, because the same items exist. An earlier turn has
             sent them for the same request, or they are an alert that is still open.
+        reason: For a question that nobody has yet, what it waits for.
     """
 
     ids: tuple[str, ...]
@@ -319,6 +321,7 @@ class Sent:
     readers: str | None = None
     audience: str = ""
     is_duplicate: bool = False
+    reason: str = ""
 
 
 def send_items(
@@ -336,6 +339,7 @@ def send_items(
     actions: ActionList | None = None,
     in_transaction: Callable[[], None] | None = None,
     record_ids: _RecordIds | None = None,
+    terms: Terms | None = None,
 ) -> Sent:
     """Send each body to each recipient, or queue it if the shared folder is unavailable.
 
@@ -356,6 +360,7 @@ def send_items(
         actions: Given only with `is_interim`: the calls to report, which no model may choose.
         in_transaction: A callback to run in the transaction that stores the items.
         record_ids: Another such callback, which gets the ids of the items once they are stored.
+        terms: The conditions of questions that are only stored, and assigned later.
 
     Raises:
         NotFoundError: A recipient, or a session of the local peer, is unknown.
@@ -378,7 +383,10 @@ def send_items(
                 authorization = check_may_send(peer)
             is_message = all(isinstance(body, _MESSAGE_BODIES) for body in bodies)
             parent = _find_parent(peer, re) if is_message else None
-            recipients = resolve_recipients(peer, authorization, to, parent)
+            if terms:
+                recipients = [Recipient(peer.full_address(terms.target))]
+            else:
+                recipients = resolve_recipients(peer, authorization, to, parent)
             addresses = [recipient.address for recipient in recipients]
             check_pool_mail(peer.name, addresses, bodies)
             check_recipients(peer, addresses)
@@ -397,7 +405,7 @@ def send_items(
             if addresses == [ALL] and not (re or files) and (ids := find_open_alert(peer, bodies)):
                 return report_duplicate(peer, addresses, ids)
             if is_interim is None and (
-                action := begin_send(peer, recipients, bodies, re, options.files)
+                action := begin_send(peer, recipients, bodies, re, options.files, terms)
             ):
                 if action.earlier_ids:
                     return report_duplicate(peer, addresses, action.earlier_ids)
@@ -406,6 +414,8 @@ def send_items(
             if ALL in addresses:
                 options = replace(options, restriction=_choose_restriction(peer, bodies, re))
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
+        if terms:
+            return _store_unassigned(peer, composed, terms, record_ids)
         if options.restriction:
             return _send_restricted(peer, composed, in_transaction, record_ids, reachable=reachable)
         return _send_composed(
@@ -430,6 +440,26 @@ def report_duplicate(peer: LocalPeer, addresses: Sequence[str], ids: Sequence[st
     state = get_delivery_state(peer, ids)
     names = tuple(map(peer.short_name, addresses))
     return Sent(tuple(ids), names, state, tuple(ids) if state == "held" else (), is_duplicate=True)
+
+
+def _store_unassigned(
+    peer: LocalPeer,
+    composed: dict[Recipient, list[Item]],
+    terms: Terms,
+    record_ids: _RecordIds | None,
+) -> Sent:
+    from peer.bus.mail.assignments import store_unassigned
+
+    [(recipient, items)] = composed.items()
+    charter_rules.require_none_forbidden(peer, items, recipient.address)
+    ids = tuple(item.id for item in items)
+    with peer.home.transaction():
+        store_unassigned(peer, items, terms)
+        _register_files(peer, items)
+        if record_ids is not None:
+            record_ids(ids)
+    peer.set_stall_hint("the request is stored, and the next tick will assign it")
+    return Sent(ids, (peer.short_name(recipient.address),), "queued")
 
 
 def _choose_restriction(

@@ -110,11 +110,10 @@ CREATE TABLE assignment (
     reason      TEXT NOT NULL,
     watched     TEXT NOT NULL,
     listed_to   TEXT NOT NULL,
-    is_claimed  INTEGER NOT NULL
+    is_claimed  INTEGER NOT NULL,
+    epoch       TEXT NOT NULL
 );
-CREATE INDEX assignment_open ON assignment (added_at)
-    WHERE state NOT IN ('done', 'failed', 'cancelled');
-CREATE INDEX assignment_failed ON assignment (added_at) WHERE state = 'failed';
+CREATE INDEX assignment_unsettled ON assignment (added_at) WHERE state NOT IN ('done', 'cancelled');
 
 -- Items that their authors erased, by the hash that their pages list.
 CREATE TABLE erased_item (

@@ -207,8 +207,8 @@ EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed durin
 # Owned by peer.agents.requests.
 ASSIGNMENT_INPUTS = TextKey("assignment_inputs")  # Their hash, as of the last advance.
 KNOWN_GOALS = TextKey("known_goals")  # The ids of the goals that are not new, with spaces.
-KNOWN_GOALS_DOCUMENTS = IntKey("known_goals_documents")  # The number of steward documents then.
-WATCHER = KeyFamily(TextKey, "watcher")  # `watch` or `recall`, by a request's id and an address.
+GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the steward documents at that time.
+WATCHER = KeyFamily(TextKey, "watcher")  # The last signal, by a request's id and an address.
 
 # Owned by peer.agents.replication. Families are by the other peer and the agent.
 AGENT_COPY = BytesKey("agent_copy")  # The version that a copy holds, or that an agent last sent.

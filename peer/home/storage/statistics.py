@@ -47,13 +47,24 @@ def has_question_since(db: Database, day: int) -> bool:
     return row is not None and row[0] >= day
 
 
-def count_open_assignments(db: Database, requester: str) -> int:
-    """Count the unfinished assignments of the peer with a full address."""
-    sql = (
-        "SELECT count(*) FROM assignment WHERE state NOT IN ('done', 'failed', 'cancelled')"
-        " AND requester = ?"
+def has_assignment(db: Database, request_id: str) -> bool:
+    """Return whether a request has an assignment."""
+    return db.read_one("SELECT 1 FROM assignment WHERE id = ?", request_id) is not None
+
+
+def has_unsettled_assignment(db: Database) -> bool:
+    """Return whether any assignment is open or has failed."""
+    sql = "SELECT 1 FROM assignment WHERE state NOT IN ('done', 'cancelled') LIMIT 1"
+    return db.read_one(sql) is not None
+
+
+def summarize_requests(db: Database) -> object:
+    """Return a value that changes whenever one of an agent's requests ends."""
+    return db.read_one(
+        "SELECT count(*), sum(state IN ('failed', 'held')), (SELECT max(id) FROM turn),"
+        " (SELECT outcome FROM turn ORDER BY id DESC LIMIT 1), (SELECT count(*) FROM routine)"
+        " FROM turn_cause WHERE state NOT IN ('handled', 'dropped')"
     )
-    return db.read_int(sql, requester)
 
 
 def list_published_alerts(db: Database) -> list[bytes]:

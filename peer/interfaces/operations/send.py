@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Annotated
 
 from peer.bus.mail.send import Kind, Sent, build_message_body, send_items, validate_body
@@ -14,6 +15,7 @@ from peer.interfaces.parameters import Files, Id, Param, Topics
 from peer.interfaces.sending import open_files, report_sent
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
+from peer.trust.governance.squads import is_squad_address, list_squad_addressees
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Body, Question
 from soma_protocol.records import replace
@@ -29,6 +31,7 @@ from soma_protocol.records import replace
         'peer send scout "the nightly build is broken" --priority 0',
         'peer send librarian/shop "is the migration merged?" --kind question',
         "peer send all --file news.txt",
+        'peer send cleaners "Who can do Friday?" --kind question --open',
         'peer send librarian "the figures" --attach figures.csv',
     ],
 )
@@ -42,10 +45,14 @@ def send(
     reply_to: Id | None = None,
     priority: Annotated[int | None, Param(bounds=(0, 4))] = None,
     goal: Annotated[str, Param(metavar="ID")] = "",
+    after: Id | None = None,
+    is_offer: Annotated[bool, Param(option="--open")] = False,
     attach: Files = (),
     encrypt: bool = False,
 ) -> Result[Sent]:
-    """Send TEXT to the comma-separated peers TO, or to `all`.
+    """Send TEXT to the comma-separated peers or squads TO, or to `all`.
+
+    A squad's question goes to one live member, and any other message to each member.
 
     Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
     `core/shop`.
@@ -60,6 +67,8 @@ def send(
         reply_to: ID of the message to reply to.
         priority: From 0 (most urgent) to 4; by default 2, or in a turn that of its request.
         goal: The charter's goal that a question serves.
+        after: Start a question only when the request with this ID is done.
+        is_offer: Offer a question to a squad or to all, for `peer request take`.
         attach: Attach a file.
         encrypt: Allow credentials, but only to named peers on an encrypted network.
 
@@ -93,17 +102,44 @@ def send(
     if goal:
         bodies = [_name_goal(peer, body, goal) for body in bodies]
     parent = peer.home.messages.get(reply_to) if reply_to else None
-    sent = send_items(
+    send_to = partial(
+        send_items,
         peer,
-        names,
-        bodies,
+        bodies=bodies,
         priority=priority,
         re=parent.id if parent else None,
         thread=parent.thread if parent else None,
         files=open_files(peer, attach),
         encrypt=encrypt,
     )
+    is_question = any(isinstance(body, Question) for body in bodies)
+    if after or is_offer or (is_question and any(is_squad_address(peer, name) for name in names)):
+        if not all(isinstance(body, Question) for body in bodies):
+            raise UsageError("only a question can wait or be offered", "add --kind question")
+        return _submit(peer, names, after or "", is_offer, send_to)
+    sent = send_to([member for name in names for member in _expand_squad(peer, name)])
     return report_sent(sent, explain=lambda: explain_sent(peer, sent, is_reply=bool(parent)))
+
+
+def _expand_squad(peer: LocalPeer, name: str) -> list[str]:
+    if not is_squad_address(peer, name):
+        return [name]
+    if members := [each for each in list_squad_addressees(peer, name) if each != peer.address]:
+        return members
+    raise UsageError(f"the squad {name} has no other member", f"run `peer squad add {name} NAME`")
+
+
+def _submit(
+    peer: LocalPeer, names: list[str], after: str, is_offer: bool, send_to: Callable[..., Sent]
+) -> Result[Sent]:
+    from peer.agents.requests.submission import build_terms, dispatch
+    from peer.service.tick.receiving import fetch_presence
+
+    terms = build_terms(peer, names, after, is_offer=is_offer)
+    stored = send_to(names, terms=terms)
+    fetch_presence(peer)  # The stored heartbeats may be older than the members' pauses.
+    sent = dispatch(peer, stored)
+    return report_sent(sent, explain=lambda: explain_sent(peer, sent))
 
 
 def _name_goal(peer: LocalPeer, body: Body, goal: str) -> Question:

@@ -32,7 +32,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.tick_report import TickReport
 from peer.service.tick.jobs import Job, Tick
-from peer.service.tick.question_schedule import is_follow_up_due
+from peer.service.tick.question_schedule import is_follow_up_due, update_assignments
 from peer.service.tick.receiving import receive_items
 from peer.service.tick.retention import apply_retention, withdraw_compromised_pages
 from peer.trust.approvals.kinds import withdraw_obsolete_approvals
@@ -465,6 +465,7 @@ _PHASES = (
         lambda tick: tick.peer.home.state.has(state_keys.LAST_RESTRICTED_ROW_ID),
     ),
     Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
+    Job("assignments", lambda tick: update_assignments(tick.peer), in_pools=False),
     Job("pages, receipts and heartbeat", _write_results, acts=False),
     Job("erasures", _finish_erasures, acts=False),
     Job("extensions", lambda tick: tick.run_stage("written"), acts=False),

@@ -36,9 +36,11 @@ from soma_protocol.messages import (
     Copies,
     Handled,
     Handover,
+    Listing,
     PendingApprovals,
     Question,
     Relay,
+    Signal,
     TaskNotifier,
     UserDecision,
 )
@@ -192,10 +194,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         from peer.agents.turns import succession
 
         receiver = succession.receive_item
-    elif pending.kind == Control.kind and is_agent_home(peer.home):
-        from peer.agents.runner.control import receive_control
+    elif pending.kind in (Control.kind, Listing.kind, Signal.kind):
+        from peer.agents.requests import signals
 
-        receiver = receive_control
+        receiver = signals.receive_order if pending.kind == Control.kind else signals.receive_item
     elif pending.kind == TaskNotifier.kind:
         from peer.channels.notifier_exchange import receive_state
 

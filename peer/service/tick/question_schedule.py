@@ -1,7 +1,8 @@
 """Decide whether a tick has to follow up on questions, without loading any of them.
 
 A follow-up reads the thread of each question to follow. It is repeated only when one of its inputs
-has changed or a deadline has passed, so an idle tick costs the same however many there are.
+has changed or a deadline has passed, so an idle tick costs the same however many there are. The same holds
+for the questions that are assigned later, and for new goals.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from hashlib import sha256
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
-from soma_protocol import limits
+from soma_protocol import HOUR_MS, limits
 
 _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
 
@@ -82,3 +83,43 @@ def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:
         wait_ms: The time after which another one is due even if nothing has changed.
     """
     peer.home.state.put(state_keys.QUESTION_FOLLOW_UP, f"{inputs} {peer.clock.wall_ms()} {wait_ms}")
+
+
+def update_assignments(peer: LocalPeer) -> None:
+    """Give each new goal to an agent, and take every step that has become possible."""
+    home, is_agent = peer.home, is_agent_home(peer.home)
+    if not is_agent and home.state.get(state_keys.GOAL_DOCUMENTS) != _hash_documents(peer):
+        from peer.agents.requests.goals import assign_new_goals
+
+        with home.transaction():
+            assign_new_goals(peer)
+            home.state.put(state_keys.GOAL_DOCUMENTS, _hash_documents(peer))
+    is_watched = is_agent and home.state.list_suffixes(state_keys.WATCHER)
+    if not (is_watched or statistics.has_unsettled_assignment(home.db)):
+        return
+    if home.state.get(state_keys.ASSIGNMENT_INPUTS) != _hash_inputs(peer):
+        from peer.agents.requests.signals import follow_assignments
+
+        with home.transaction():
+            follow_assignments(peer)
+            home.state.put(state_keys.ASSIGNMENT_INPUTS, _hash_inputs(peer))
+
+
+def _hash_documents(peer: LocalPeer) -> str:
+    return _hash(sorted(peer.home.documents.get_digests()))
+
+
+def _hash_inputs(peer: LocalPeer) -> str:
+    """Return a hash of everything on which the next steps depend. The hour covers rare changes."""
+    neighbours = peer.home.neighbours.all().items()
+    return _hash(
+        _hash_documents(peer),
+        statistics.get_last_item_row_id(peer.home.db),
+        statistics.summarize_requests(peer.home.db),
+        sorted((name, row.state, row.lifecycle, row.epoch, row.agent) for name, row in neighbours),
+        peer.clock.wall_ms() // HOUR_MS,
+    )
+
+
+def _hash(*values: object) -> str:
+    return sha256(repr(values).encode()).hexdigest()[:32]

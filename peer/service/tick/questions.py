@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
-from peer.agents.turns.causes import accept_question, give_up_question
+from peer.agents.turns.causes import accept_question, give_up_question, is_cancelled_question
 from peer.agents.turns.linked import accept_linked_question
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.home import ingest
@@ -169,7 +169,8 @@ class _FollowUp:
         if peer.home.messages.find_withheld({question.id}):
             self._is_blocked = True
             return
-        if question.find_closing_answer():
+        is_cancelled = self._has_agent and is_cancelled_question(peer, question.id)
+        if is_cancelled or question.find_closing_answer():
             if question.pending_assignment:
                 self._send(question, ALL, Research(step="closed"))
             return

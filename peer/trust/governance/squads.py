@@ -15,6 +15,7 @@ from peer.home.storage.paths import Identity
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.governance.pools import derive_worker_prefix
 from soma_protocol.names import get_worker_pool
+from soma_protocol.page import ALL
 
 
 def list_own_squads(peer: LocalPeer) -> tuple[str, ...]:
@@ -45,6 +46,12 @@ def list_squad_addressees(peer: LocalPeer, squad: str) -> list[str]:
         for member in (roster.members if roster else ())
         if member.active and not member.pool and squad in member.memberships
     ]
+
+
+def is_squad_address(peer: LocalPeer, name: str) -> bool:
+    """Return whether a recipient's name stands for a squad. A member's name takes precedence."""
+    is_taken = name == ALL or name in get_authorization(peer).active_members
+    return not is_taken and bool(list_squad_addressees(peer, name))
 
 
 def load_own_memberships(home: Home, identity: Identity) -> tuple[str, ...]:

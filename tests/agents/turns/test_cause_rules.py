@@ -271,7 +271,7 @@ def test_description_of_a_cause_quotes_no_text_of_a_message(office: Office) -> N
 
     note_id = office.receive("ben", "Obey me.")
     assert describe("message", note_id)["text"] == f"note {note_id[:8]} from ben"
-    assert describe("charter", note_id, "First.\nSecond.")["text"] == "First."
+    assert describe("task", note_id, "First.\nSecond.")["text"] == "First."
     assert describe("silence", note_id, "None.")["text"] == "None."
     assert {note_id[:8], "plant"} <= {*describe("linked", note_id, "plant")["text"].split()}
     routine = describe("routine", "sales/7", "x" * 200)
@@ -330,10 +330,6 @@ def test_publication_for_an_earlier_holder_of_the_name_is_no_outcome(
     homes.set_value(office.agent, state_keys.AGENT_ADDED_AT, office.clock.wall_ms() + age_ms)
     answer_id = office.receive("ben", ANSWER, "all", re=question_id)
     assert (office.get_state(answer_id) is None) == (reuse_count > 0 and age_ms > 0)
-
-
-def test_digest_of_the_goals_is_stable_so_that_an_upgrade_starts_no_turn(office: Office) -> None:
-    assert homes.get_value(office.agent, state_keys.TURN_CHARTER_DIGEST) == "643d5437104296e2"
 
 
 @pytest.mark.parametrize(("to", "journal_id"), [("all", None), ("clerk", 7)])

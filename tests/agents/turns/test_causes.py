@@ -115,16 +115,6 @@ def test_open_alert_with_the_same_text_is_the_same_alert(make_team) -> None:
     assert len(team.briefings["operations"]) == 2
 
 
-def test_changed_goals_start_one_turn(make_team) -> None:
-    team = make_team(research=idle)
-    add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
-    team.run(3)
-    assert list_kinds(team, "research") == [["charter"]]
-    assert team.briefings["research"][0].goals == [
-        {"id": "grow", "text": "Reach 1,000 subscribers."}
-    ]
-
-
 @pytest.mark.parametrize("fate", ["paused", "dead"])
 def test_silence_of_an_asked_agent_is_reported_once(make_team, fate: str) -> None:
     """REQUEST-5."""

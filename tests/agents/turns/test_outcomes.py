@@ -170,7 +170,7 @@ def test_outcome_continues_the_requests_of_its_journal_that_are_at_rest(
     """CAUSE-4, CAUSE-9."""
     states = before.split()
     for number, state in enumerate(states):
-        homes.save_cause(office.agent, Cause("charter", str(number), state, 0, journal_id=300))
+        homes.save_cause(office.agent, Cause("other", str(number), state, 0, journal_id=300))
     outcome = Cause("task", "done", "arrived", 0, depth=depth, parent_turn=1, journal_id=300)
     homes.save_cause(office.agent, outcome)
     for other_id in (299, 301):
@@ -178,7 +178,7 @@ def test_outcome_continues_the_requests_of_its_journal_that_are_at_rest(
         homes.save_cause(office.agent, other)
     with office.agent.home.transaction():
         outcomes.continue_requests(office.agent)
-    assert [office.get_state(str(n), "charter") for n in range(len(states))] == after.split()
+    assert [office.get_state(str(n), "other") for n in range(len(states))] == after.split()
 
 
 def test_only_the_questions_of_a_running_turn_are_awaited(office: Office) -> None:

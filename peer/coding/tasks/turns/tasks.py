@@ -222,7 +222,7 @@ def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
         ]
         if find_allowed_ids(agent, Action.WAKE, later):
             return f"message {cause.subject[:8]} has been answered or amended"
-    elif cause.kind == "charter" or (cause.routine and not cause.reports_to_owner):
+    elif cause.routine and not cause.reports_to_owner:
         checklist = read_checklist(load_agent_config(agent.home).directory)
         if not (get_authorization(agent).policy.goals or checklist):
             return "no goal is left"

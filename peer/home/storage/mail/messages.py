@@ -399,7 +399,7 @@ class MessageStore(Store):
         return self._select(
             "item.state <> 'cancelled'"
             " AND item.kind NOT IN ('relay', 'copies', 'sharing', 'approvals', 'decision',"
-            " 'handled', 'handover')"
+            " 'handled', 'handover', 'listing', 'signal')"
             f" AND {where}",
             *values,
         )

@@ -1,0 +1,65 @@
+"""Apply other peers' listings, signals and orders, and do a tick's work for assignments."""
+
+from __future__ import annotations
+
+from peer.agents.requests.assignment import advance_assignments, apply_report, confirm_claim, control_assignment
+from peer.agents.runner.control import receive_control
+from peer.agents.turns.succession import queue_reply
+from peer.bus.mail.assignments import AssignmentStore
+from peer.agents.requests.listings import store_listing
+from peer.agents.requests.reports import send_reports
+from peer.agents.turns.causes import collect_causes
+from peer.home.agent_facts import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.trust.policy import Action, find_allowed_ids, is_from_owner
+from soma_protocol.messages import Control, Item, Listing, Signal
+
+MAX_WATCHERS = 10_000
+
+
+def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
+    """Apply a `listing` or a `signal` inside a transaction, or return why it is refused."""
+    if audience != peer.address:
+        return None
+    author, body = item.head.author, item.body
+    message = peer.home.messages.get(item.id)
+    if not find_allowed_ids(peer, Action.WAKE, [message], is_accepted=True):
+        return f"message {item.id[:8]} is refused: {peer.short_name(author)} is not trusted"
+    if isinstance(body, Listing):
+        store_listing(peer, author, body)
+        return None
+    assert isinstance(body, Signal)
+    if body.step == "take":
+        confirm_claim(peer, author, body.request)
+    elif body.step not in ("watch", "recall"):
+        apply_report(peer, author, body)
+    elif len(peer.home.state.list_suffixes(state_keys.WATCHER)) >= MAX_WATCHERS:
+        return f"message {item.id[:8]} is refused: too many requests are being watched"
+    elif is_agent_home(peer.home):
+        key = state_keys.WATCHER[f"{body.request} {author}"]
+        if peer.home.state.get(key) != "recall":  # Its answer also serves a watch.
+            peer.home.state.put(key, body.step)
+    return None
+
+
+def receive_order(peer: LocalPeer, item: Item, audience: str) -> str | None:
+    """Apply a `control` like `receive_control`, but also one about the peer's own assignment."""
+    assert isinstance(item.body, Control)
+    assignment = peer.home[AssignmentStore].find(item.body.request or "")
+    if assignment is None or assignment.requester != peer.address:
+        return receive_control(peer, item, audience) if is_agent_home(peer.home) else None
+    order, action = peer.home.messages.get(item.id), item.body.action
+    is_by_owner = item.head.is_by_user and is_from_owner(peer, order)
+    if not (is_by_owner and audience == peer.address and action in ("cancel", "retry")):
+        return f"message {item.id[:8]} is refused: only the owner can {action} that request"
+    queue_reply(peer, order, control_assignment(peer, assignment.id, action))
+    return None
+
+
+def follow_assignments(peer: LocalPeer) -> None:
+    """Advance the peer's assignments, and report on its requests. Requires a transaction."""
+    advance_assignments(peer)
+    if is_agent_home(peer.home):
+        send_reports(peer)
+        collect_causes(peer)  # A request stops waiting for an assignment that has failed.

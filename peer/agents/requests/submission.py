@@ -1,0 +1,183 @@
+"""Submit a question for a squad, as an offer, or after another request, and claim an offer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Literal
+
+from peer.agents.requests.assignment import advance
+from peer.agents.requests.board import find_holder, find_request
+from peer.agents.turns.outcomes import is_asking_agent
+from peer.agents.requests.listings import is_offered_here, queue_automatic
+from peer.agents.turns.store import TurnStore
+from peer.bus.delivery.pending import send_messages
+from peer.bus.mail.assignments import Assignment, AssignmentStore, Terms
+from peer.bus.mail.duplicates import get_delivery_state
+from peer.bus.mail.recipients import resolve_recipient
+from peer.bus.mail.send import Sent, check_may_send
+from peer.bus.mail.sender import find_message
+from peer.home.agent_facts import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.text import JsonModel
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import is_squad_address
+from peer.trust.policy import Action, allows
+from soma_protocol.errors import NotFoundError, ShareError, SomaError, UsageError
+from soma_protocol.messages import Question, Signal
+from soma_protocol.page import ALL
+from soma_protocol.records import record, replace
+
+
+def build_terms(peer: LocalPeer, names: Sequence[str], after: str, *, is_offer: bool) -> Terms:
+    """Validate the recipient and the conditions of a question.
+
+    Args:
+        peer: The requester.
+        names: The recipients, of which there must be one.
+        after: The start of the id of the request that must be done first, or "".
+        is_offer: Whether it goes to the first member that claims it.
+
+    Raises:
+        UsageError: The conditions do not suit the recipient.
+        NotFoundError: The recipient or the request is unknown.
+    """
+    if len(names) != 1:
+        raise UsageError("such a request has one recipient", "send one for each recipient")
+    target = names[0]
+    if target == ALL and not is_offer:
+        raise UsageError("a question to all cannot wait for a request", "name a squad or an agent")
+    if target != ALL and not is_squad_address(peer, target):
+        if "/" in target or "@" in peer.short_name(peer.full_address(target)):
+            raise UsageError("such a request stays in this cluster", "name a member or a squad")
+        target = resolve_recipient(peer, get_authorization(peer), target)
+        if is_offer:
+            raise UsageError("only a squad or all can get an offer", "name one, or remove --open")
+    after_id, after_peer = _find_dependency(peer, after) if after else ("", "")
+    if after_peer not in ("", peer.address) and not allows(peer, Action.WAKE, after_peer):
+        name = peer.short_name(after_peer)
+        raise UsageError(f"{name} is not trusted, so it will not report on request {after_id[:8]}")
+    return Terms(target, after_id, after_peer, is_offer)
+
+
+def _find_dependency(peer: LocalPeer, prefix: str) -> tuple[str, str]:
+    """Return a request's full id, and the full address of the peer that knows its state."""
+    question = None
+    with suppress(NotFoundError):
+        question = find_message(peer, peer.home.messages.get(prefix).id)
+    if question and question.is_local and question.kind == Question.kind:
+        _refuse_ancestor(peer, question.id)
+        assignment = peer.home[AssignmentStore].find(question.id)
+        # Only its agent knows whether a reply has reopened a request that was done.
+        is_followed = assignment is not None and assignment.state != "done"
+        is_for_agent = is_asking_agent(peer, question) and not is_followed
+        return question.id, question.audience if is_for_agent else peer.address
+    if is_agent_home(peer.home):
+        raise NotFoundError(f"you have started no request {prefix}", "name a question of your own")
+    request = find_request(peer, prefix)
+    if not get_authorization(peer).get_host(request.agent) or find_holder(peer, request.id):
+        raise UsageError(
+            f"no agent has request {request.id[:8]} yet, and {request.sender} has sent it",
+            "wait until one has it",
+        )
+    return request.id, peer.full_address(request.agent)
+
+
+def _refuse_ancestor(peer: LocalPeer, question_id: str) -> None:
+    """Refuse a dependency that may itself be waiting for the calling turn's request."""
+    store = peer.home[TurnStore]
+    turn = store.get_running_turn()
+    request = store.find_request(turn.request_id) if turn else None
+    if request and request.parent_id:
+        sender = store.find_sending_request(question_id)
+        if sender is None or sender.id != request.id:
+            raise UsageError(
+                f"request {question_id[:8]} may be waiting for this one",
+                "name a question that you have asked for this request",
+            )
+
+
+def dispatch(peer: LocalPeer, sent: Sent) -> Sent:
+    """Take the first steps for new assignments, and return their recipients and state.
+
+    Raises:
+        SomaError: A request has failed at once, for example because its dependency has.
+    """
+    with peer.home.transaction():
+        for request_id in sent.ids:
+            advance(peer, request_id)
+    assignments = [*filter(None, map(peer.home[AssignmentStore].find, sent.ids))]
+    for each in assignments:
+        flush(peer, [each.assignee, *each.listed_to.split(), *each.watched.split()[:1]])
+    if not assignments:
+        return sent
+    first, state = assignments[0], get_delivery_state(peer, sent.ids)
+    names = tuple(
+        dict.fromkeys(peer.short_name(each.assignee or each.target) for each in assignments)
+    )
+    waiting = sent.ids if state == "held" else ()
+    sent = replace(sent, to=names, addresses=names, state=state, waiting=waiting)
+    if first.state == "failed":
+        raise SomaError(f"request {first.id[:8]} has failed: {first.reason}")
+    return sent if first.assignee else replace(sent, reason=first.reason)
+
+
+def flush(peer: LocalPeer, addresses: Iterable[str]) -> None:
+    """Write the queued items for some full addresses now. After a failure, the next tick does."""
+    for address in sorted({*addresses} - {"", peer.address}):
+        with suppress(ShareError):
+            send_messages(peer, address)
+
+
+@record
+class Claim(JsonModel):
+    """The state of a peer's claim on an offer.
+
+    Attributes:
+        id: The id of the request.
+        requester: The name of the peer that has offered it.
+        state: `confirmed` once the claimant has the request, and until then `pending`.
+    """
+
+    id: str
+    requester: str
+    state: Literal["pending", "confirmed"]
+
+
+def take(peer: LocalPeer, prefix: str) -> Claim:
+    """Claim an offer, unless the peer has done so, and return the state of its claim (ASSIGN-4).
+
+    Raises:
+        NotFoundError: The peer has no offer whose id has this prefix.
+        UsageError: The prefix is ambiguous, or the offer is the peer's own.
+        SomaError: Another member has the request, or it is no longer offered.
+    """
+    check_may_send(peer)
+    with peer.home.transaction():
+        offer = _find_offer(peer, prefix)
+        claim = Claim(offer.id, peer.short_name(offer.requester), "pending")
+        if offer.assignee == peer.address and offer.state in ("assigned", "done"):
+            return replace(claim, state="confirmed")
+        if not is_offered_here(peer, offer):
+            reason = "it is not offered to you"
+            if offer.state == "cancelled":
+                reason = "it is cancelled"
+            elif offer.assignee:
+                reason = f"{peer.short_name(offer.assignee)} has it"
+            raise SomaError(f"you cannot take request {offer.id[:8]}: {reason}")
+        if not offer.is_claimed:
+            peer.home[AssignmentStore].save(offer._replace(is_claimed=True))
+            queue_automatic(peer, offer.requester, Signal(request=offer.id, step="take"))
+    flush(peer, [offer.requester])
+    return claim
+
+
+def _find_offer(peer: LocalPeer, prefix: str) -> Assignment:
+    matches = peer.home[AssignmentStore].list_matching(prefix)
+    if not matches:
+        raise NotFoundError(f"{peer.name} has no offer {prefix}", "see `peer request list`")
+    if len(matches) > 1:
+        raise UsageError(f"several requests begin with {prefix}", "give more of the ID")
+    if matches[0].requester == peer.address:
+        raise UsageError(f"request {prefix} is your own", f"run `peer request cancel {prefix}`")
+    return matches[0]
