@@ -47,6 +47,7 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.agents.connections.calls import TransportOpener
+    from peer.agents.requests.submission import Claim
     from peer.agents.requests.summaries import RequestSummary
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import Kind, Sent
@@ -91,7 +92,16 @@ class _Operations(Protocol):
 
     @property
     def local(self) -> LocalPeer: ...
-    def send(self, to: str, text: str, *, kind: Kind = ..., attach: Sequence[str]) -> Sent: ...
+    def send(
+        self,
+        to: str,
+        text: str,
+        *,
+        kind: Kind = ...,
+        after: str | None = ...,
+        is_offer: bool = ...,
+        attach: Sequence[str],
+    ) -> Sent: ...
     def ask(self, text: str, *, topics: Iterable[str], attach: Sequence[str]) -> Sent: ...
     def reply(self, id: str, text: str, *, fyi: bool, attach: Sequence[str]) -> Sent: ...
     def message(self, id: str) -> Message: ...
@@ -100,6 +110,7 @@ class _Operations(Protocol):
     def get_request(self, id: str) -> RequestSummary: ...
     def cancel_request(self, id: str) -> RequestSummary: ...
     def retry_request(self, id: str) -> RequestSummary: ...
+    def take_request(self, id: str) -> Claim: ...
     def share(
         self,
         text: str,
@@ -164,19 +175,31 @@ class Turn(Generic[PeerT]):
         return self._operations.send(to, text, attach=self._locate_files(attachments)).ids[0]
 
     def ask(
-        self, to: str, text: str, *, attachments: _Paths = (), topics: Iterable[str] = ()
+        self,
+        to: str,
+        text: str,
+        *,
+        attachments: _Paths = (),
+        topics: Iterable[str] = (),
+        after: str | None = None,
+        is_offer: bool = False,
     ) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
 
         A later turn continues this one with the answers to all of its questions. The `re` of an
         answer is this id. `attachments` is as in `send`. A question to `all` can have `topics`, and
         has the same readers as an insight.
+
+        A squad's name asks one of its members. A question waits until the one with the id `after`
+        is done. One that `is_offer` goes to the first of a squad, or of all, that claims it.
         """
         paths = self._locate_files(attachments)
         sent = (
             self._operations.ask(text, topics=topics, attach=paths)
-            if to == "all"
-            else self._operations.send(to, text, kind="question", attach=paths)
+            if to == "all" and not (after or is_offer)
+            else self._operations.send(
+                to, text, kind="question", after=after, is_offer=is_offer, attach=paths
+            )
         )
         return sent.ids[0]
 
@@ -232,6 +255,15 @@ class Turn(Generic[PeerT]):
     def retry_request(self, request_id: str) -> RequestSummary:
         """Queue a failed request again, and return it. It raises like `cancel_request`."""
         return self._operations.retry_request(request_id)
+
+    def take_request(self, request_id: str) -> None:
+        """Claim one of `briefing.offers`. If the claim is the first, a later turn gets the request.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            SomaError: It is no longer offered.
+        """
+        self._operations.take_request(request_id)
 
     def call(self, connection: str, method: str, path: str = "", *, data: object = None) -> str:
         """Call a connection, and return the body of the reply.

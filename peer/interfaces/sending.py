@@ -85,15 +85,14 @@ def describe_delivery(sent: Sent) -> str:
         return _describe_held(sent)
     if sent.is_duplicate:
         return f"not sent again: {sent.ids[0][:ID_CHARS]} to {recipients} is the same"
-    if sent.reason:
-        return f"queued for {recipients}: {sent.reason}"
     if sent.readers:
         return f"saved; {sent.readers}"
     warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)
     if sent.state == "queued":
         reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
         recipients = sent.audience or recipients
-        return f"{warnings}queued for {recipients}; every tick retries the delivery{reason}"
+        outlook = sent.reason or "every tick retries the delivery"
+        return f"{warnings}queued for {recipients}; {outlook}{reason}"
     if warnings:
         return f"{warnings}delivery to {recipients} is attempted anyway"
     if sent.audience:

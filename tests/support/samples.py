@@ -40,6 +40,8 @@ from soma_protocol.messages import (
     Body,
     Completion,
     Control,
+    Listing,
+    Signal,
     ControlResult,
     Copies,
     Dispute,
@@ -134,6 +136,8 @@ BODIES: tuple[Body, ...] = (
     Handover(key="A" * 43),
     Control(action="pause"),
     ControlResult(is_applied=True, text="books is paused"),
+    Listing(request="a" * 26, target="crew", state="offered", text="Who cleans on Friday?"),
+    Signal(request="a" * 26, step="take"),
     TaskNotifier(ciphertext="AAAA"),
 )
 

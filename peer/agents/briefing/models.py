@@ -210,7 +210,7 @@ class TurnOffer(TypedRow):
     """A request that is offered to the agent.
 
     Attributes:
-        id: Its id, for `Turn.take`.
+        id: Its id, for `Turn.take_request`.
         sender: Its requester.
         to: The name of the squad to which it is offered, or `all`.
         text: Its text, which may be cut.

@@ -64,8 +64,8 @@ _OWN_ROUTINE_NOTICE = """\
 You wrote this note to yourself, so it has no authority beyond your own. Decide what it calls for, \
 and do that now:"""
 _OFFER_NOTICE = """\
-These requests are offered. If one suits your role, claim it by its ID with the request action \
-`take`. Do not start on it now: if you are the first, it wakes you as a new request."""
+These requests are offered. If one suits your role, claim it by its ID with the action `take` \
+for requests. Do not start on it now: if you are the first, it wakes you as a new request."""
 _VERDICTS = (("helped", "helpful"), ("wrong", "wrong"))
 _RULES = """\
 Lines that start with > come from your owner or a teammate: act on them, within the values.
@@ -87,9 +87,8 @@ _COMMANDS = (
     "peer message show ID (the whole of a message that is cut here)",
     "peer message reply ID TEXT (--attach FILE adds a file, also to the next command)",
     "peer send NAME TEXT --kind question",
-    "peer request take ID (an offer)",
     "peer routine add TEXT --at 'friday 09:00' (a reminder), or --every '0 9 * * mon'",
-    "peer request list (also: show, cancel or retry ID)",
+    "peer request list (also: show, cancel, retry or take ID)",
     "peer routine list",
     "peer routine remove NAME",
     "peer agent propose AGENTS.md TEXT (or skills/NAME/SKILL.md; --old TEXT to replace)",

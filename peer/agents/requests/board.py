@@ -15,6 +15,8 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from peer.agents.peers import open_host
+from peer.agents.requests.assignment import is_with_agent
+from peer.agents.requests.listings import is_visible
 from peer.agents.requests.records import TeamRecords
 from peer.agents.requests.summaries import (
     RequestSummary,
@@ -22,6 +24,7 @@ from peer.agents.requests.summaries import (
     Wait,
     format_time,
     get_title,
+    summarize_assignment,
     summarize_requests,
 )
 from peer.agents.turns.causes import is_passive, list_replies
@@ -29,10 +32,12 @@ from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.senders import find_approval_id
 from peer.agents.turns.states import FINISHED_STATES, RequestState
 from peer.agents.turns.store import Request, TurnStore
+from peer.bus.mail.assignments import Assignment, AssignmentStore, normalize
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.statistics import has_assignment
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
@@ -70,7 +75,11 @@ def load_board(
 
     with _open_view(viewer) as view:
         requests = view.read_stored(select)
-        requests = view.complete([*requests, *view.list_unstored(requests)])
+        assignments = view.read_assignments(
+            AssignmentStore.list_all if include_finished else AssignmentStore.list_unsettled
+        )
+        unstored = list(view.list_unstored(requests))
+        requests = view.complete(view.merge(requests, unstored, assignments))
         gaps = [text for name, text in view.gaps.items() if agent in ("", name)]
     selected = [
         request
@@ -95,7 +104,9 @@ def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
         raise UsageError(f"give at least {MIN_PREFIX_CHARS} characters of the request's ID")
     with _open_view(viewer) as view:
         matches = view.read_stored(lambda peer: peer.home[SummaryStore].match_ids(prefix))
-        matches = view.complete(matches or view.find_unstored(prefix))
+        assignments = view.read_assignments(lambda store: store.list_matching(prefix))
+        unstored = [] if matches else view.find_unstored(prefix)
+        matches = view.complete(view.merge(matches, unstored, assignments))
     if len({request.id for request in matches}) > 1:
         raise UsageError(f"several requests begin with {prefix}", "give more of the ID")
     if not matches:
@@ -103,6 +114,13 @@ def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
             f"there is no request {one_line(prefix, 30)}", "see `peer request list --all`"
         )
     return min(matches, key=lambda request: request.state in FINISHED_STATES)
+
+
+def find_holder(viewer: LocalPeer, request_id: str) -> str:
+    """Return the full address of a request's requester while no agent has it, and otherwise ""."""
+    with _open_view(viewer) as view:
+        assignments = view.read_assignments(lambda store: store.list_matching(request_id))
+    return next((each.requester for each in assignments if not is_with_agent(viewer, each)), "")
 
 
 @contextmanager
@@ -161,6 +179,41 @@ class _View:
         waits = (replace(wait, id=wait.id or approval_id) for wait in request.waiting_for)
         return replace(request, waiting_for=tuple(waits))
 
+    def read_assignments(
+        self, select: Callable[[AssignmentStore], list[Assignment]]
+    ) -> list[Assignment]:
+        """Return the visible ones among the assignments that a query selects in each database."""
+        viewer = self._viewer
+
+        def read_own(agent: LocalPeer) -> list[Assignment]:
+            selected = select(agent.home[AssignmentStore])
+            return [normalize(each) for each in selected if each.requester == agent.address]
+
+        selected = select(viewer.home[AssignmentStore])
+        visible = {each.id: each for each in selected if is_visible(viewer, each)}
+        for name in () if self._is_agent else self._names:
+            visible |= {each.id: each for each in self._records.read(name, read_own) or ()}
+        return list(visible.values())
+
+    def merge(
+        self,
+        stored: Sequence[RequestSummary],
+        unstored: Sequence[RequestSummary],
+        assignments: Sequence[Assignment],
+    ) -> list[RequestSummary]:
+        """Return one row for each assigned request: its agent's, or else its requester's."""
+        by_id = {each.id: each for each in assignments}
+        requests = [request for request in unstored if request.id not in by_id]
+        requests += [request for request in stored if _is_current(request, by_id.get(request.id))]
+        for request_id in sorted(by_id.keys() - {request.id for request in requests}):
+            assignment = by_id[request_id]
+            name = self._viewer.short_name(assignment.assignee)
+            query = partial(self._read_agent, partial(_select_one, request_id))
+            rows = self._records.read(name, query) if name in self._names else None
+            rows = [row for row in rows or () if _is_current(row, assignment)]
+            requests += rows or [summarize_assignment(self._viewer, assignment)]
+        return requests
+
     def list_unstored(self, stored: Sequence[RequestSummary]) -> Iterator[RequestSummary]:
         """Yield the messages to agents that are not requests in the records yet."""
         viewer = self._viewer
@@ -168,8 +221,8 @@ class _View:
         for request in stored:
             asked = [wait.id for wait in request.waiting_for if wait.kind == "request"]
             asked = [item_id for item_id in asked if item_id not in known_ids]
-            is_visible = not self._is_agent or request.agent == viewer.name
-            if asked and is_visible:
+            may_read = not self._is_agent or request.agent == viewer.name
+            if asked and may_read:
                 describe = partial(self._describe_asked, asked)
                 is_own = request.agent == viewer.name
                 unstored = (
@@ -209,6 +262,7 @@ class _View:
             if not self._is_stored(name, message.id)
         ]
         messages = [*home.messages.get_by_row_ids([row[0] for row in new]), *notes]
+        messages = [each for each in messages if not has_assignment(home.db, each.id)]
         return [message for message in messages if message.has_content and not message.auto]
 
     def find_unstored(self, prefix: str) -> list[RequestSummary]:
@@ -314,6 +368,19 @@ class _View:
         else:
             reason = str(json.loads(neighbour.agent or "{}").get("reason") or "")
         return reason and f"{name} takes no turns: {reason}"
+
+
+def _select_one(request_id: str, _agent: LocalPeer) -> list[str]:
+    return [request_id]
+
+
+def _is_current(request: RequestSummary, assignment: Assignment | None) -> bool:
+    """Return whether a row is not that of an agent which has given its request back."""
+    if assignment is None or request.state != "cancelled":
+        return True
+    return (
+        assignment.assignee.partition("@")[0] == request.agent and assignment.state != "recalling"
+    )
 
 
 def _find_stored(agent: LocalPeer, request_id: str) -> Request | None:

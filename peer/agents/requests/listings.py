@@ -113,12 +113,23 @@ def is_offered_here(peer: LocalPeer, assignment: Assignment) -> bool:
     )
 
 
+def is_visible(peer: LocalPeer, assignment: Assignment) -> bool:
+    """Return whether one of the assignments in the local peer's table belongs on its board."""
+    classifier = build_classifier(peer)
+    if assignment.requester == peer.address:
+        return True
+    if is_agent_home(peer.home):
+        return is_offered_here(peer, assignment) and classifier.accepts(assignment.requester)
+    is_own = peer.short_name(assignment.requester) in classifier.list_own_machines()
+    return is_own or assignment.assignee == peer.address or is_offered_here(peer, assignment)
+
+
 def list_offers(agent: LocalPeer) -> list[Assignment]:
     """Return the offers that an agent may read and has not claimed, the most urgent first."""
     offers = [
         assignment
         for assignment in agent.home[AssignmentStore].list_open()
-        if not assignment.is_claimed and is_offered_here(agent, assignment)
-        if build_classifier(agent).accepts(assignment.requester)
+        if assignment.requester != agent.address and not assignment.is_claimed
+        if is_visible(agent, assignment)
     ]
     return sorted(offers, key=lambda offer: offer.priority)

@@ -12,7 +12,10 @@ from contextlib import closing
 from typing import Literal, NamedTuple
 
 from peer.agents.journal.replay import find_calling_turn
-from peer.agents.requests.board import find_request
+from peer.agents.requests.assignment import control_assignment
+from peer.agents.requests.board import find_holder, find_request
+from peer.agents.requests.records import list_own_agents
+from peer.agents.requests.signals import follow_assignments
 from peer.agents.requests.summaries import RequestSummary
 from peer.agents.runner.control import control_request
 from peer.agents.status import open_local_agents
@@ -27,6 +30,7 @@ from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.validation import validate_text
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Control, ControlResult, Question
 
@@ -62,6 +66,8 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
         HumanNeededError: The caller is an agent, and somebody else has asked for the request.
     """
     request = find_request(viewer, prefix)
+    if holder := find_holder(viewer, request.id):
+        return _give_holders_order(viewer, request, action, holder)
     message = find_message(viewer, request.id)
     if message and message.is_local and message.state in ("held", "dropped", "expired"):
         if action == "retry":
@@ -80,6 +86,23 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
             return Order(request, action, control_request(agent, stored, action))
     body = Control(action=action, request=request.id)
     sent = send_items(viewer, [request.agent], [body], thread=request.id, priority=1)
+    return Order(request, action, None, sent.ids[0])
+
+
+def _give_holders_order(
+    viewer: LocalPeer, request: RequestSummary, action: OrderAction, holder: str
+) -> Order:
+    """Give an order to the requester with a full address, because no agent has the request."""
+    if holder == viewer.address:
+        with viewer.home.transaction():
+            result = control_assignment(viewer, request.id, action)
+            follow_assignments(viewer)
+        return Order(request, action, result)
+    names = [*list_own_agents(viewer), *list_own_machines(viewer)]
+    if viewer.short_name(holder) not in names:
+        raise HumanNeededError(f"only {request.sender} can {action} request {request.id[:8]}")
+    body = Control(action=action, request=request.id)
+    sent = send_items(viewer, [holder], [body], thread=request.id, priority=1)
     return Order(request, action, None, sent.ids[0])
 
 

@@ -12,7 +12,7 @@ from peer.agents.journal.store import NOTICE, READ, JournalStore
 from peer.agents.requests.listings import queue_automatic
 from peer.agents.turns.cancellation import GIVEN_BACK, cancel_request, is_given_back
 from peer.agents.turns.causes import list_replies
-from peer.agents.turns.states import load_state
+from peer.agents.turns.states import apply_event, load_state
 from peer.agents.turns.store import CANCELLING, Request, TurnStore
 from peer.agents.turns.succession import find_origin_ms
 from peer.bus.mail.assignments import AssignmentStore
@@ -77,7 +77,7 @@ def _give_back(agent: LocalPeer, request: Request) -> SignalStep | None:
     store.save_cause(causes[0]._replace(text=GIVEN_BACK))
     cancel_request(agent, request)
     if own := store.find_cause(CANCELLING, request.id):
-        store.save_cause(own._replace(text=""))  # The report replaces the requester's notice.
+        apply_event(agent, own, "settle")  # Nothing runs, and the report replaces the notice.
     return "returned"
 
 

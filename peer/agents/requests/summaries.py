@@ -16,6 +16,7 @@ from peer.agents.turns.causes import get_text
 from peer.agents.turns.outcomes import SILENCE, is_asking_agent
 from peer.agents.turns.states import RequestState, derive_state
 from peer.agents.turns.store import CANCELLING, LINKED, OPEN_REQUEST_IDS, Cause, Request, TurnStore
+from peer.bus.mail.assignments import UNASSIGNED, Assignment
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store
 from peer.home.storage.mail.messages import StoredMessage
@@ -28,6 +29,13 @@ TITLE_CHARS = 120
 _MAX_TIME_MS = 1 << 45  # Another machine can claim any time in its copy.
 _NO_TEXT = "(its text is not available)"
 WaitKind = Literal["approval", "request", "task", "answer", "reminder"]
+_ASSIGNMENT_STATES: dict[str, RequestState] = {
+    "blocked": "waiting",
+    "assigned": "waiting",
+    "done": "done",
+    "failed": "failed",
+    "cancelled": "cancelled",
+}
 
 
 @record
@@ -224,6 +232,34 @@ def summarize_requests(
     return summaries
 
 
+def summarize_assignment(viewer: LocalPeer, assignment: Assignment) -> RequestSummary:
+    """Return a request as its requester knows it. Until it is assigned, `agent` is its target."""
+    name = viewer.short_name(assignment.assignee or assignment.target)
+    state = _ASSIGNMENT_STATES.get(assignment.state, "queued")
+    reason, since = assignment.reason, format_time(assignment.updated_at)
+    waits: tuple[Wait, ...] = ()
+    if assignment.state == "blocked":
+        reason, waits = "", (Wait("request", assignment.after, since, "another request"),)
+    elif assignment.state == "assigned":
+        waits = (Wait("answer", assignment.id, since, f"the answer of {name}"),)
+    elif assignment.state == "recalling":
+        reason = reason or f"{name} is asked to give it back"
+    return RequestSummary(
+        id=assignment.id,
+        agent=name,
+        sender=viewer.short_name(assignment.requester),
+        title=one_line(assignment.text, TITLE_CHARS) or _NO_TEXT,
+        state=state,
+        created_at=format_time(assignment.added_at),
+        updated_at=since,
+        parent=assignment.parent or None,
+        waiting_for=waits,
+        reason=reason,
+        goal=assignment.goal or None,
+        priority=assignment.priority,
+    )
+
+
 def _load_titles(
     agent: LocalPeer, progress: dict[str, _Progress], *, is_for_agent: bool
 ) -> dict[str, str]:
@@ -308,6 +344,8 @@ def _describe_awaited(agent: LocalPeer, awaited: Sequence[Cause]) -> Iterator[tu
                 yield cause, Wait("request", subject, since, "the end of its last step")
             elif name:
                 yield cause, Wait("request", subject, since, f"{name} to confirm the cancellation")
+        elif cause.kind == SILENCE and message and message.state == UNASSIGNED:
+            yield cause, Wait("request", subject, since, f"its request for {name}")
         elif cause.kind == SILENCE and message and is_asking_agent(agent, message):
             yield cause, Wait("request", subject, since, f"the answer of {name}")
         elif cause.kind == SILENCE:

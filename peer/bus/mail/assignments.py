@@ -149,6 +149,12 @@ class AssignmentStore(Store):
         )
 
 
+def normalize(assignment: Assignment) -> Assignment:
+    """Give each field of a row from a copy its type, or raise `TypeError` or `ValueError`."""
+    blank = Assignment("", "", "", "queued", "", 0, 0)
+    return Assignment(*(type(each)(value) for each, value in zip(blank, assignment, strict=True)))
+
+
 def get_target_address(peer: LocalPeer, target: str) -> str:
     """Return the audience under which a question for a target is stored until it is assigned."""
     return target if "@" in target else f"{target}@{peer.identity.cluster}"

@@ -576,9 +576,12 @@ def _prepare_to_send(peer: LocalPeer, to: Sequence[str], errors: list[ShareError
 
 def _find_parent(peer: LocalPeer, item_id: str | None) -> StoredMessage | None:
     """Return the message that is replied to, or None if there is none or it is not stored."""
+    parent = None
     with suppress(NotFoundError):
-        return None if item_id is None else peer.home.messages.get(item_id)
-    return None
+        parent = None if item_id is None else peer.home.messages.get(item_id)
+    if parent is not None and parent.state == "unassigned":
+        raise UsageError(f"nobody has request {parent.id[:8]} yet", "cancel it, and send a new one")
+    return parent
 
 
 def _compose_all(

@@ -88,6 +88,7 @@ class Peer(PeerHandle):
     get_request = operations.request.show_request
     cancel_request = operations.request.cancel_request
     retry_request = operations.request.retry_request
+    take_request = operations.request.take_request
     share = operations.knowledge.add.share
     ask = operations.knowledge.add.ask
     rate = operations.knowledge.add.rate

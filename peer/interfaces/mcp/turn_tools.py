@@ -49,26 +49,36 @@ def send_message(
     peer: Peer,
     to: str,
     text: str,
-    kind: Literal["question", "note"] = "question",
+    kind: Literal["question", "note", "offer"] = "question",
+    after: str = "",
     attachments: tuple[str, ...] = (),
     team_only: bool = False,
 ) -> Iterator[str]:
-    """Start a conversation with a teammate or your owner, by name. `all` asks the best expert.
+    """Start a conversation with a teammate, a squad or your owner. `all` asks the best expert.
 
-    kind: question if you need an answer or a result, note if not. The recipient sees only `text`
-    and attachments: paths of files that you can read.
+    kind: question if you need an answer or a result, note if not, offer for a question that the
+    first of a squad or all may claim. after: the id of your question that must be done first. The
+    recipient sees only `text` and attachments: paths of files that you can read.
     """
     if team_only and "@" in peer.local.short_name(to):
         raise UsageError(f"{to} is not in your team", "name a teammate, or leave out team_only")
-    is_to_team = to == "all" and kind == "question"
+    is_to_team = to == "all" and kind == "question" and not after
     sent = (
         peer.ask(text, topics=[LOCAL_TOPIC] if team_only else [], attach=attachments)
         if is_to_team
-        else peer.send(to, text, kind=kind, attach=attachments)
+        else peer.send(
+            to,
+            text,
+            kind="note" if kind == "note" else "question",
+            after=after or None,
+            is_offer=kind == "offer",
+            attach=attachments,
+        )
     )
     yield _describe_sent(sent)
     yield from [_OLD_FILES] if sent.is_duplicate and attachments else []
-    if kind == "question":
+    yield from [f"Nobody has it yet: {sent.reason}."] if sent.reason else []
+    if kind != "note":
         yield "Ask any others too, then end your turn. You continue when all have answered."
 
 
@@ -162,11 +172,11 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
 
 
 def requests(
-    peer: Peer, action: Literal["list", "show", "cancel", "retry"] = "list", id: str = ""
+    peer: Peer, action: Literal["list", "show", "cancel", "retry", "take"] = "list", id: str = ""
 ) -> Iterator[str]:
     """List your open requests and those that you have started, or act on one by its id.
 
-    To add to one that you have started, `reply` to its id.
+    To add to one that you have started, `reply` to its id. take claims an offer.
     """
     operation = find_operation(f"request {action}")
     assert operation is not None

@@ -8,6 +8,7 @@ from typing import Annotated
 
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.requests.board import find_request, load_board
+from peer.agents.requests.submission import Claim, take
 from peer.agents.requests.summaries import RequestSummary, describe_wait
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
@@ -105,6 +106,43 @@ def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
         SomaError: The request has not failed.
     """
     return _give_order(peer, id, is_cancellation=False)
+
+
+@operation("request take", callers=("agent", "form"), examples=["peer request take k3vab2c7"])
+def take_request(peer: LocalPeer, id: Id) -> Result[Claim]:
+    """Claim a request that is offered.
+
+    The requester's machine confirms the first claim, and the request then arrives as a question.
+    If that takes more than seconds, the exit code is 4: do not start, and run this again later.
+
+    Raises:
+        NotFoundError: The ID is unknown.
+        SomaError: Another member has the request, or it is no longer offered.
+    """
+    if is_agent_home(peer.home):
+        claim = take(peer, id)
+        return Result(claim, [Note("claimed; do not start now. If you get it, it wakes you")])
+    _prepare_view(peer)
+    _process_mail(peer)
+    deadline_ms = peer.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS
+    for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
+        claim = take(peer, id)
+        if claim.state == "confirmed":
+            hint = f"answer it with `peer message reply {claim.id[: output.ID_CHARS]} TEXT`"
+            return Result(claim, [Note(f"the request is yours; {hint}")])
+        if peer.clock.monotonic_ms() >= deadline_ms:
+            break
+        sleep_ms(_POLL_INTERVAL_MS)
+        _process_mail(peer)
+    problem = f"the claim waits for {claim.requester} to confirm it"
+    return Result(claim, [], error=TimedOutError(problem, "do not start; run this again later"))
+
+
+def _process_mail(peer: LocalPeer) -> None:
+    from peer.service.tick.phases import process_only
+
+    _exchange_mail(peer)
+    process_only(peer)
 
 
 def _prepare_view(peer: LocalPeer) -> None:

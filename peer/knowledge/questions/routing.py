@@ -21,6 +21,7 @@ from peer.knowledge.questions.history import (
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
+from peer.knowledge.storage.tokenizer import stem_words
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.squads import list_memberships
 from peer.trust.policy import Action, allows
@@ -107,7 +108,7 @@ def rank_members(
 
 
 def _list_stems(text: str) -> set[str]:
-    return {word.text for word in split_words(text)}
+    return set(stem_words(word.text for word in split_words(text)).values())
 
 
 def _prepare_record_ranking(

@@ -1,8 +1,8 @@
 """Decide whether a tick has to follow up on questions, without loading any of them.
 
 A follow-up reads the thread of each question to follow. It is repeated only when one of its inputs
-has changed or a deadline has passed, so an idle tick costs the same however many there are. The same holds
-for the questions that are assigned later, and for new goals.
+has changed or a deadline has passed, so an idle tick costs the same however many there are. This
+also holds for the questions that are assigned later, and for new goals.
 """
 
 from __future__ import annotations
