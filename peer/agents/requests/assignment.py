@@ -20,7 +20,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Mapping
 
-from peer.agents.final_text import find_owner
+from peer.agents.peers import find_owner
 from peer.agents.requests.listings import (
     list_addressees,
     list_claimants,

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from peer.agents.requests.assignment import advance_assignments, apply_report, confirm_claim, control_assignment
-from peer.agents.runner.control import receive_control
-from peer.agents.turns.succession import queue_reply
-from peer.bus.mail.assignments import AssignmentStore
+from peer.agents.requests.assignment import (
+    advance_assignments,
+    apply_report,
+    confirm_claim,
+    control_assignment,
+)
 from peer.agents.requests.listings import store_listing
 from peer.agents.requests.reports import send_reports
+from peer.agents.runner.control import receive_control
 from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.succession import queue_reply
+from peer.bus.mail.assignments import AssignmentStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys

@@ -11,6 +11,7 @@ user's other machines.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store, make_placeholders
@@ -152,7 +153,8 @@ class AssignmentStore(Store):
 def normalize(assignment: Assignment) -> Assignment:
     """Give each field of a row from a copy its type, or raise `TypeError` or `ValueError`."""
     blank = Assignment("", "", "", "queued", "", 0, 0)
-    return Assignment(*(type(each)(value) for each, value in zip(blank, assignment, strict=True)))
+    values: list[Any] = [type(each)(value) for each, value in zip(blank, assignment, strict=True)]
+    return Assignment(*values)
 
 
 def get_target_address(peer: LocalPeer, target: str) -> str:
