@@ -384,7 +384,7 @@ class Classifier:
             return Party.OWN_AGENT if member.host else Party.OWNER
         if machine is None or local_machine is None:
             return Party.GUEST
-        shares_squad = not {*local_machine.squads}.isdisjoint(machine.squads)
+        shares_squad = share_squad(local_machine, machine)
         if member.pool:
             return Party.POOL_WORKER if shares_squad else Party.GUEST
         if self.roster.have_same_user(local_machine.name, machine.name) or self._is_in_home(member):
@@ -435,6 +435,11 @@ def build_classifier(peer: LocalPeer) -> Classifier:
 def classify(peer: LocalPeer, author: str, key: str | None = CURRENT_KEY) -> Party:
     """Return the party of one author. See `Classifier.classify`."""
     return build_classifier(peer).classify(author, key)
+
+
+def share_squad(machine: Member, other: Member) -> bool:
+    """Return whether two machines trust each other through a squad."""
+    return not {*machine.squads}.isdisjoint(other.squads)
 
 
 def may_inherit_agent(roster: Roster, old_host: str, new_host: str) -> bool:

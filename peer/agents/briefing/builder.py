@@ -102,7 +102,6 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     messages = load_messages(peer, [cause for cause in given if not cause.is_served], inputs)
     messages = tuple(sorted(messages, key=lambda message: message.kind != "question"))
     continued = load_messages(peer, [cause for cause in given if cause.is_served], inputs)
-    requests = {message.id: message for message in continued}
     reader = find_reader(peer, [cause for cause in given if cause.parent_turn is None])
     journal, omitted["journal"] = list_journal(peer, turn, before_id=turn.id)
     is_scheduled = any(cause.routine == HEARTBEAT for cause in given)
@@ -123,15 +122,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         agent=peer.name,
         role=config.role,
         now=format_timestamp(turn.started_at),
-        causes=[
-            TurnCause.from_row(
-                row
-                | _describe_request(requests.get(row["id"]))
-                | _describe_run(peer, row)
-                | _describe_doubt(peer, turn)
-            )
-            for row in json.loads(turn.causes)
-        ],
+        causes=_list_causes(peer, turn, continued),
         messages=messages,
         open_questions=tuple(message for message in continued if message.kind == "question"),
         reader=peer.short_name(reader.address) if reader else "",
@@ -158,6 +149,19 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         requests=keep_first("requests", list_open_requests(peer, turn), MAX_REQUESTS),
     )
     return add_memories(peer, briefing, subjects)
+
+
+def _list_causes(
+    peer: LocalPeer, turn: TurnRecord, continued: Sequence[TurnMessage]
+) -> list[TurnCause]:
+    requests = {message.id: message for message in continued}
+    doubt = _describe_doubt(peer, turn)
+    return [
+        TurnCause.from_row(
+            row | _describe_request(requests.get(row["id"])) | _describe_run(peer, row) | doubt
+        )
+        for row in json.loads(turn.causes)
+    ]
 
 
 def _list_offers(peer: LocalPeer) -> list[TurnOffer]:

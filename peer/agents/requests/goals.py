@@ -15,6 +15,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization, get_policy_for
 from peer.trust.governance.goals import list_goals, load_effective_charters
+from peer.trust.policy import build_classifier
 from soma_protocol.governance.documents import STEWARD_ROLE, Member
 from soma_protocol.messages import Question
 from soma_protocol.page import ALL
@@ -66,9 +67,11 @@ def _elect_machine(host: LocalPeer, members: list[Member]) -> str:
     """Return the name of the machine that assigns goals: if possible, that of a steward."""
     roster = get_authorization(host).roster
     assert roster is not None
+    list_users = build_classifier(host).list_users
+    owners = {user for member in members if member.host for user in list_users(member.name)}
 
     def rank(machine: Member) -> tuple[bool, bool, bool, str]:
-        has_agents = any(roster.have_same_user(machine.name, other.host) for other in members)
+        has_agents = not owners.isdisjoint(list_users(machine.name))
         is_first = roster.is_owner(machine.name)
         return not has_agents, STEWARD_ROLE not in machine.roles, not is_first, machine.name
 

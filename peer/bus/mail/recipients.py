@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from peer.bus.mail.hooks import MailHooks, get_routing
 from peer.bus.mail.sender import load_readable_head
@@ -85,6 +86,33 @@ def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) 
         for recipient in recipients
         if recipient.session and "@" not in peer.short_name(recipient.address)
     )
+    return tuple(filter(None, warnings))
+
+
+def find_parent(peer: LocalPeer, item_id: str | None) -> StoredMessage | None:
+    """Return the message that is replied to, or None if there is none or it is not stored.
+
+    Raises:
+        UsageError: It is a question that has no recipient yet.
+    """
+    parent = None
+    with suppress(NotFoundError):
+        parent = None if item_id is None else peer.home.messages.get(item_id)
+    if parent is not None and parent.state == "unassigned":
+        raise UsageError(f"nobody has request {parent.id[:8]} yet", "cancel it, and send a new one")
+    return parent
+
+
+def check_remote_addresses(
+    peer: LocalPeer, recipients: list[str], *, refresh: bool
+) -> tuple[str, ...]:
+    """Return a warning for each address in another cluster that may be mistyped."""
+    remote = [address for address in recipients if "@" in peer.short_name(address)]
+    if not remote:
+        return ()
+    from peer.bus.delivery.cross_cluster import describe_unknown_address
+
+    warnings = (describe_unknown_address(peer, address, refresh=refresh) for address in remote)
     return tuple(filter(None, warnings))
 
 

@@ -37,7 +37,9 @@ from peer.bus.mail.hooks import MailHooks, SenderFields
 from peer.bus.mail.reachability import refresh_if_reachable
 from peer.bus.mail.recipients import (
     Recipient,
+    check_remote_addresses,
     describe_unknown_sessions,
+    find_parent,
     format_recipient,
     is_own_address,
     resolve_recipients,
@@ -50,7 +52,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.shared_folder import DEFAULT_STALL_HINT
 from peer.home.storage import state_keys
-from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.mail.sent import SentPage
 from peer.home.validation import (
     to_permille,
@@ -65,7 +66,6 @@ from peer.trust.policy import show
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
     HumanNeededError,
-    NotFoundError,
     RuleError,
     ShareError,
     SomaError,
@@ -382,11 +382,9 @@ def send_items(
                 reachable = reachable and key_state.try_rotate_key(peer)
                 authorization = check_may_send(peer)
             is_message = all(isinstance(body, _MESSAGE_BODIES) for body in bodies)
-            parent = _find_parent(peer, re) if is_message else None
-            if terms:
-                recipients = [Recipient(peer.full_address(terms.target))]
-            else:
-                recipients = resolve_recipients(peer, authorization, to, parent)
+            parent = find_parent(peer, re) if is_message else None
+            target = [Recipient(peer.full_address(terms.target))] if terms else []
+            recipients = target or resolve_recipients(peer, authorization, to, parent)
             addresses = [recipient.address for recipient in recipients]
             check_pool_mail(peer.name, addresses, bodies)
             check_recipients(peer, addresses)
@@ -574,16 +572,6 @@ def _prepare_to_send(peer: LocalPeer, to: Sequence[str], errors: list[ShareError
     return False
 
 
-def _find_parent(peer: LocalPeer, item_id: str | None) -> StoredMessage | None:
-    """Return the message that is replied to, or None if there is none or it is not stored."""
-    parent = None
-    with suppress(NotFoundError):
-        parent = None if item_id is None else peer.home.messages.get(item_id)
-    if parent is not None and parent.state == "unassigned":
-        raise UsageError(f"nobody has request {parent.id[:8]} yet", "cancel it, and send a new one")
-    return parent
-
-
 def _compose_all(
     peer: LocalPeer,
     recipients: list[Recipient],
@@ -630,7 +618,7 @@ def _send_composed(
         for audience, items in composed.items():
             charter_rules.require_none_forbidden(peer, items, audience)
         full_windows = _list_full_windows(peer, audiences)
-    warnings = _check_remote_addresses(peer, audiences, refresh=reachable)
+    warnings = check_remote_addresses(peer, audiences, refresh=reachable)
     if options.re is None:  # A reply waits for its session, and its writer did not type the name.
         warnings += describe_unknown_sessions(peer, composed_by_recipient)
     scans: dict[str, _FolderScan | None] = dict.fromkeys(audiences)
@@ -679,19 +667,6 @@ def _list_full_windows(peer: LocalPeer, recipients: list[str]) -> list[str]:
     epoch = peer.home.state.epoch
     streams = {address: peer.home.sent.get_stream(epoch, address) for address in recipients}
     return [address for address, stream in streams.items() if not has_window_space(peer, stream)]
-
-
-def _check_remote_addresses(
-    peer: LocalPeer, recipients: list[str], *, refresh: bool
-) -> tuple[str, ...]:
-    """Return a warning for each address in another cluster that may be mistyped."""
-    remote = [address for address in recipients if "@" in peer.short_name(address)]
-    if not remote:
-        return ()
-    from peer.bus.delivery.cross_cluster import describe_unknown_address
-
-    warnings = (describe_unknown_address(peer, address, refresh=refresh) for address in remote)
-    return tuple(filter(None, warnings))
 
 
 @record

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Annotated
 
+from peer.bus.mail.reachability import refresh_if_reachable
+from peer.bus.mail.recipients import is_own_address
 from peer.bus.mail.send import Kind, Sent, build_message_body, send_items, validate_body
 from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
@@ -18,6 +20,7 @@ from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import is_squad_address, list_squad_addressees
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import Body, Question
+from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 
@@ -112,6 +115,9 @@ def send(
         files=open_files(peer, attach),
         encrypt=encrypt,
     )
+    known = {ALL, *get_authorization(peer).active_members}
+    if any(name not in known and not is_own_address(peer, name) for name in names):
+        refresh_if_reachable(peer)  # It may name a squad that is newer than the last tick.
     is_question = any(isinstance(body, Question) for body in bodies)
     if after or is_offer or (is_question and any(is_squad_address(peer, name) for name in names)):
         if not all(isinstance(body, Question) for body in bodies):

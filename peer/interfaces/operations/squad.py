@@ -14,6 +14,7 @@ from peer.membership.stewards.squads import (
     load_draft_roster,
     update_squad,
 )
+from peer.trust.policy import share_squad
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import Roster
 from soma_protocol.page import ALL
@@ -74,7 +75,7 @@ def _list_warnings(roster: Roster, squad: str, names: Sequence[str]) -> Iterator
     members = [member for member in roster.members if member.name in names]
     machines = [*filter(None, map(roster.find_machine, members))]
     for first, second in combinations(machines, 2):
-        if first != second and {*first.squads}.isdisjoint(second.squads):
+        if first != second and not share_squad(first, second):
             yield (
                 f"{first.name} and {second.name} do not trust each other, and neither do their "
                 f"agents; to change that: `peer squad add {squad} {first.name} {second.name}`"

@@ -1,7 +1,7 @@
 """Look up squads in the effective roster. Ticks import this module.
 
 A squad gives its machines trust and tasks, and all of its members, including agents, its mail and
-its knowledge (SQUAD-9). Only the functions about *memberships* and *addressees* count agents.
+its knowledge (SQUAD-11). Only the functions about *memberships* and *addressees* count agents.
 """
 
 from __future__ import annotations

@@ -393,7 +393,7 @@ class Member:
 
     @property
     def memberships(self) -> tuple[str, ...]:
-        """The names of the squads whose mail and knowledge the member gets (SQUAD-9)."""
+        """The names of the squads whose mail and knowledge the member gets (SQUAD-11)."""
         return tuple(
             role.removeprefix(SQUAD_ROLE_PREFIX)
             for role in self.roles

@@ -13,13 +13,13 @@ from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.orders import give_order, update_order
 from peer.agents.requests.submission import take
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.bus.mail.assignments import AssignmentStore
 from peer.interfaces.operations.send import send
 from peer.membership.stewards.charters import add_goal
 from peer.membership.stewards.squads import update_squad
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Answer, Control, Listing, Signal
+from tests.support import homes
 from tests.support.agents.office import Office
 from tests.support.turns import Team
 
@@ -67,7 +67,7 @@ def count_turns(team: Team) -> list[int]:
 def test_squads_question_goes_to_one_member_by_role_and_a_note_to_all(
     make_squad: MakeSquad, tmp_path: Path
 ) -> None:
-    """ASSIGN-1, SQUAD-9."""
+    """ASSIGN-1, SQUAD-11."""
     team = make_squad(bob=lambda turn: Path([*turn.messages[0].attachments, __file__][0]).name)
     team.configure("bob", role="Cleans the flat")
     team.run()
@@ -129,7 +129,7 @@ def test_failed_member_gives_a_request_back_only_if_it_has_changed_nothing(
     give_order(team["core"], request_id, "retry")
     team.run(3)
     assert get_state(team, dependent_id) == "done"
-    assert team["core"].home[AssignmentStore].list_unsettled() == []
+    assert homes.list_unsettled_assignments(team["core"]) == []
 
 
 def test_silent_member_is_reported_and_keeps_its_request(make_squad: MakeSquad) -> None:
@@ -260,7 +260,8 @@ def test_agents_request_waits_for_its_offer_and_either_can_be_cancelled(
     team.run(2, step_ms=DAY_MS)
     child_id, dependent_id = (wait.id for wait in find_request(team["core"], parent_id).waiting_for)
     assert find_request(team["core"], child_id).parent == parent_id
-    take(team["ann"], child_id) if cancelled == "parent" else None
+    if cancelled == "parent":
+        take(team["ann"], child_id)
     give_order(team["core"], parent_id if cancelled == "parent" else child_id, "cancel")
     team.run(3)
     states = [get_state(team, each) for each in (parent_id, child_id, dependent_id)]
@@ -321,10 +322,8 @@ def test_offer_from_before_a_restore_is_given_to_nobody_until_it_is_retried(
     team = make_squad()
     request_id = ask(team, "crew", is_offer=True)
     team.run()
-    home = team["core"].home
-    with home.transaction():
-        [stored] = home[AssignmentStore].list_open()
-        home[AssignmentStore].save(stored._replace(epoch="earlier"))
+    [stored] = homes.list_unsettled_assignments(team["core"])
+    homes.save_assignment(team["core"], stored._replace(epoch="earlier"))
     take(team["ann"], request_id)
     team.run(2)
     assert (get_state(team, request_id), count_turns(team)) == ("failed", [0, 0])

@@ -9,6 +9,7 @@ from peer.agents.journal.store import JournalEntry, JournalStore
 from peer.agents.replication.rows import TABLES, RowStore
 from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.bus.mail.assignments import Assignment, AssignmentStore
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
@@ -291,6 +292,18 @@ def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
 def find_cause(owner: HomeOwner, kind: str, subject: str) -> Cause | None:
     """Return an agent's cause in any state, or None."""
     return _get_home(owner)[TurnStore].find_cause(kind, subject)
+
+
+def list_unsettled_assignments(owner: HomeOwner) -> list[Assignment]:
+    """Return the assignments that are open or have failed."""
+    return _get_home(owner)[AssignmentStore].list_unsettled()
+
+
+def save_assignment(owner: HomeOwner, assignment: Assignment) -> None:
+    """Store an assignment without any check."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[AssignmentStore].save(assignment)
 
 
 def save_cause(owner: HomeOwner, cause: Cause) -> None:
