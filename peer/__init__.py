@@ -28,11 +28,13 @@ if TYPE_CHECKING:
     from peer.agents.briefing.models import TurnInsight as TurnInsight
     from peer.agents.briefing.models import TurnMemory as TurnMemory
     from peer.agents.briefing.models import TurnMessage as TurnMessage
+    from peer.agents.briefing.models import TurnOffer as TurnOffer
     from peer.agents.connections.results import CallError as CallError
     from peer.agents.connections.results import CallPendingError as CallPendingError
     from peer.agents.connections.transport import Call as Call
     from peer.agents.journal.descriptions import JournalAction as JournalAction
     from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
+    from peer.agents.requests.submission import Claim as Claim
     from peer.agents.requests.summaries import RequestSummary as RequestSummary
     from peer.agents.requests.summaries import Wait as Wait
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
@@ -85,6 +87,7 @@ _MODULES = {
     "peer.agents.journal.descriptions": ("JournalAction", "QuotedMessage"),
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
+    "peer.agents.requests.submission": ("Claim",),
     "peer.agents.requests.summaries": ("RequestSummary", "Wait"),
     "peer.agents.status": ("AgentSummary",),
     "peer.agents.snapshots.changes": ("FileNotice",),
@@ -101,6 +104,7 @@ _MODULES = {
         "TurnCall",
         "TurnCause",
         "TurnGoal",
+        "TurnOffer",
         "TurnInsight",
         "TurnMemory",
         "TurnMessage",

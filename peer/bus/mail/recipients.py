@@ -116,6 +116,19 @@ def check_remote_addresses(
     return tuple(filter(None, warnings))
 
 
+def require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:
+    """Raise `UsageError` unless only the recipients could read a message."""
+    if any(recipient.address == ALL for recipient in recipients):
+        raise UsageError(
+            "every member can read a broadcast; name the recipients, or remove --encrypt"
+        )
+    if not peer.is_encrypted:
+        raise UsageError(
+            "this network was created without encryption, so nothing was sent",
+            "remove --encrypt to send the message in plain text",
+        )
+
+
 def _get_advice(peer: LocalPeer, address: str) -> str | None:
     advice = (hooks.advise_on_address(peer, address) for hooks in list_hooks(MailHooks))
     return next(filter(None, advice), None)

@@ -42,6 +42,7 @@ from peer.bus.mail.recipients import (
     find_parent,
     format_recipient,
     is_own_address,
+    require_encryption,
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
@@ -389,7 +390,7 @@ def send_items(
             check_pool_mail(peer.name, addresses, bodies)
             check_recipients(peer, addresses)
             if encrypt:
-                _require_encryption(peer, recipients)
+                require_encryption(peer, recipients)
             options = ItemOptions(
                 re=re,
                 thread=thread,
@@ -502,18 +503,6 @@ def _send_restricted(
     return Sent(
         (item.id,), tuple(sorted(names)), state, readers=describe_readers(peer, restriction)
     )
-
-
-def _require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:
-    if any(recipient.address == ALL for recipient in recipients):
-        raise UsageError(
-            "every member can read a broadcast; name the recipients, or remove --encrypt"
-        )
-    if not peer.is_encrypted:
-        raise UsageError(
-            "this network was created without encryption, so nothing was sent",
-            "remove --encrypt to send the message in plain text",
-        )
 
 
 def _store_files(

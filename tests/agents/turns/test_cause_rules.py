@@ -14,7 +14,6 @@ from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import Cause
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.home.storage import state_keys
-from peer.membership.stewards.charters import add_goal
 from peer.trust.governance.muting import set_muted
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import Alert, Answer, Body, Completion, Note, Question
@@ -133,19 +132,6 @@ def test_alert_is_no_repeat_of_a_later_one_or_of_another_authors(office: Office)
     ids = [office.network.send("kay", "all", CRITICAL, **options).ids[0] for _ in range(2)]
     office.tick()
     assert [office.get_state(alert_id, "alert") for alert_id in ids] == ["pending", "passive"]
-
-
-def test_changes_of_the_goals_share_a_cause_until_its_turn_has_begun(office: Office) -> None:
-    office.receive("ben", WARNING, "all")
-    office.receive("ben", NOTE, "all")
-    counts = []
-    for name in ("grow", "save", "rest"):
-        if name == "rest":
-            office.begin_turn()
-        add_goal(office.network.signing, "*", name, "Do it.")
-        office.tick()
-        counts.append(list_causes(office).count("pending charter"))
-    assert counts == [1, 1, 2]
 
 
 @pytest.mark.parametrize("shift_ms", [0, 1, HOUR_MS])

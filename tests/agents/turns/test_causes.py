@@ -170,7 +170,8 @@ def test_checklist_keeps_the_interval_and_missed_slots_become_one(
 def test_interval_grows_while_turns_do_nothing_and_returns_after_work(make_team) -> None:
     team = make_team(research=lambda turn: turn.share("A fact.") if turn.messages else None)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
-    team.run(8, step_ms=6 * HOUR_MS)
+    team.run(2)
+    team.run(7, step_ms=6 * HOUR_MS)
     team.api().send("research", "Work.")
     team.run(2, step_ms=6 * HOUR_MS)
     times = [turn.started_at // HOUR_MS for turn in team.list_turns("research")]
