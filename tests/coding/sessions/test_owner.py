@@ -111,7 +111,7 @@ def test_other_machines_tell_a_stewards_agent_from_the_steward(network: Network)
     """SESS-60, BOX-3."""
     for program in ("", "claude"):
         act_as(network.peers["kay"], program).send("core", "hello")
-    act_as(network.peers["kay"], "claude").share("Prices are rounded.")
+    act_as(network.peers["kay"], "claude").ask("Are prices rounded?")
     network.run_rounds(2)
     core = act_as(network.peers["core"])
     senders = {(message.sender_label, message.steward) for message in core.inbox(offline=True)}

@@ -425,8 +425,9 @@ def test_agent_offers_to_run_no_task(team: Team) -> None:
 @pytest.mark.parametrize("name", [AGENT, f"{AGENT}@lab.eu"])
 def test_task_for_an_agent_is_refused(team: Team, option: str, name: str) -> None:
     """TEAM-82."""
+    options = TaskOptions(on=name) if option == "on" else TaskOptions(reviewer=name)
     with pytest.raises(UsageError, match="peer send"):
-        do(team[OWNER], "Count the kettles", options=TaskOptions(**{option: name}))
+        do(team[OWNER], "Count the kettles", options=options)
     assert homes.list_tasks(team[OWNER], *OPEN_STATES, *FINISHED_STATES) == []
 
 
