@@ -19,6 +19,7 @@
     web         Read public web pages.
     turn        `Turn`, the tools with which a turn acts.
     hosting     Add an agent to a machine, change it and remove it.
+    repair      Repair a machine together with its agents.
     teams       Check a directory of agents that are added together.
     status      An agent's state and its past turns, for its owner.
     requests    The tree of messages, turns and calls that one request has led to.

@@ -11,12 +11,19 @@ the file that names the host, and is deleted first.
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, closing, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any
 
-from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
+from peer.agents.connections.doubt import begin_doubt
+from peer.agents.definition.config import (
+    AgentConfig,
+    decode_agent_config,
+    load_agent_config,
+    save_agent_config,
+)
 from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import (
     DEFINITION_FILE,
@@ -82,6 +89,7 @@ from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
 from soma_registry import layout, peer_folder
 
+_SPARE_FILE = "definition.spare"  # In an agent's identity directory; see `keep_spare_definition`.
 _AGENTS_LOCK = "agents.lock"  # In the directory of a home's peers.
 _RESERVED_NAMES = frozenset((*PROGRAM_NAMES, TURN_PROGRAM, UNNAMED_AGENT, "all"))
 _STARTER_FILES = {
@@ -456,11 +464,40 @@ def _store_new_agent(host: LocalPeer, database: Home, plan: AgentPlan) -> None:
     _store_config(host, database, plan.definition)
 
 
+@contextmanager
+def keep_spare_definition(database: Home) -> Iterator[None]:
+    """Copy the definition that a block stores to a file, for a repair that finds it lost.
+
+    The agent can write its `agent.toml`, so that is no substitute. A kill leaves no file rather
+    than one with grants that the owner has taken back.
+    """
+    path = os.path.join(os.path.dirname(database.db.path), _SPARE_FILE)
+    with suppress(FileNotFoundError):
+        os.unlink(path)
+    yield
+    values = map(database.state.get, (state_keys.AGENT_CONFIG, state_keys.AGENT_DEFINITION))
+    data = json.dumps([(value or b"").hex() for value in values]).encode()
+    with suppress(OSError):  # A repair then asks the owner for the definition.
+        paths.write_private(path, data)
+
+
+def restore_definition(host: LocalPeer, database: Home) -> None:
+    """Store the file of `keep_spare_definition` in an agent's database, if it is readable."""
+    path = os.path.join(os.path.dirname(database.db.path), _SPARE_FILE)
+    try:
+        with open(path, "rb") as file:
+            data, content = map(bytes.fromhex, json.load(file))
+        config = decode_agent_config(data)
+    except (OSError, ValueError, TypeError, KeyError):
+        return
+    _store_config(host, database, Definition(config, content, content, [], False))
+
+
 def _store_config(host: LocalPeer, database: Home, definition: Definition) -> None:
     """Store a configuration, and reset the state that depended on the earlier one."""
     config = definition.config
     state = database.state
-    with database.transaction():
+    with keep_spare_definition(database), database.transaction():
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
         state.put(state_keys.AGENT_DEFINITION, definition.content)
@@ -470,6 +507,8 @@ def _store_config(host: LocalPeer, database: Home, definition: Definition) -> No
         sync_routines(database, host.settings.schedule.zone, host.clock.wall_ms())
         if previous is None:
             state.put(state_keys.AGENT_ADDED_AT, host.clock.wall_ms())
+            if state.has(state_keys.DOUBT_UNTIL):  # Its routines exist only now.
+                begin_doubt(database, host.clock.wall_ms())
             return
         is_new_export = config.exports_insights and not previous.exports_insights
         if is_new_export and database[TurnStore].get_running_turn():

@@ -162,8 +162,8 @@ def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSum
         name = os.path.basename(folder).partition(".")[0]
         if name in agents and _has_moved(peer, folder):
             agents[name] = replace(agents[name], has_moved_away=True)
-        elif agent := _describe_local_agent(peer, folder, host):
-            agents[agent.name] = agent
+        else:
+            agents[name] = _describe_local_agent(peer, folder, host)
     authorization = get_authorization(peer)
     return [
         replace(agent, state="halted", reason="a halt is in effect")
@@ -243,13 +243,21 @@ def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Itera
         yield summary
 
 
-def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSummary | None:
+def suggest_recovery(name: str) -> str:
+    """Return the next step for an agent that a repair has left without a definition."""
+    return (
+        f"if another of your machines has a copy, run `peer agent move {name} DIR` there; "
+        f"otherwise run `peer agent add {name} DIR` with its directory"
+    )
+
+
+def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSummary:
     name = os.path.basename(folder).partition(".")[0]
     try:
         agent = open_peer(folder, read_identity(folder), clock=peer.clock, defer_key=True)
         with closing(agent.home):
             if not is_agent_home(agent.home):
-                return None
+                raise SomaError("its database has lost its definition", suggest_recovery(name))
             status = launcher.describe_agent(agent)
             member = get_authorization(peer).find_member(name)
             if not (member and member.active and member.get_key_state(agent.identity.key)):

@@ -280,13 +280,27 @@ class Turn(Generic[PeerT]):
         Raises:
             CallPendingError: The call waits for the owner. If the function does not catch this, its
                 turn waits, and a continuation calls the function again.
-            CallError: It was denied or could not be sent, or the service reports an error.
+            CallError: It was refused, denied or could not be sent, or the service reports an error.
         """
         require_connection(self._operations.local, connection)
         text = data if isinstance(data, str | None) else json.dumps(data, ensure_ascii=False)
         result = self._make_call(Call(connection, method, path, text or ""))
         result.check()
         return result.text
+
+    def withdraw_call(self, call_id: str) -> None:
+        """Take back a call that waits for the owner's approval, for any of the agent's requests.
+
+        Args:
+            call_id: An id from `briefing.held_calls`, or its first eight characters.
+
+        Raises:
+            NotFoundError: No such call is open, so it may have been made.
+            UsageError: It is approved, or may have been sent.
+        """
+        from peer.agents.connections.withdrawal import withdraw_call
+
+        withdraw_call(self._operations.local, call_id)
 
     def _request_call(self, call: Call) -> CallResult:
         from peer.agents.connections.gateway import request_call

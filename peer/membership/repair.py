@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -85,7 +85,13 @@ class RepairResult:
     archived_database: str | None
 
 
-def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> RepairResult:
+def repair_home(
+    folder: str,
+    identity: Identity,
+    clock: Clock,
+    entropy: Entropy,
+    prepare: Callable[[Home], None] = lambda home: None,
+) -> RepairResult:
     """Repair a peer's home, rebuilding its database if that is corrupt or missing.
 
     The peer starts a new epoch (a new id for its database), so that its new pages are not confused
@@ -96,6 +102,7 @@ def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy)
         identity: The peer to repair.
         clock: The source of time.
         entropy: The source of randomness for the epoch id.
+        prepare: Called with the intact or the rebuilt database, before its new epoch.
 
     Raises:
         HomeError: A tick is running, or the directory cannot be read or written now.
@@ -104,7 +111,7 @@ def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy)
         if not acquired:
             raise HomeError("a tick of this peer is running; try again when it has finished")
         try:
-            return _repair_database(folder, identity, clock, entropy)
+            return _repair_database(folder, identity, clock, entropy, prepare)
         except OSError as error:
             raise HomeError(f"cannot repair {folder} ({error.strerror}); try again") from error
 
@@ -172,7 +179,7 @@ def _fetch_history(
 
 
 def _repair_database(
-    folder: str, identity: Identity, clock: Clock, entropy: Entropy
+    folder: str, identity: Identity, clock: Clock, entropy: Entropy, prepare: Callable[[Home], None]
 ) -> RepairResult:
     """Start a new epoch in the existing database, or rebuild it if it is corrupt."""
     path = os.path.join(folder, DATABASE_FILE)
@@ -183,17 +190,22 @@ def _repair_database(
         with closing(open_home(path)) as home:
             home.db.check_integrity()
             history = _fetch_history(folder, identity, home, clock, entropy)
+            prepare(home)
             epoch, requeued = start_new_epoch(home, history, clock, entropy)
             return RepairResult(epoch, requeued, None, None)
     except DamagedHomeError:
         pass  # Release the exception first: Windows cannot rename a file that it keeps open.
     with closing(create_home(":memory:", bytes)) as scratch:
         history = _fetch_history(folder, identity, scratch, clock, entropy)
-    return _rebuild_database(path, history, clock, entropy)
+    return _rebuild_database(path, history, clock, entropy, prepare)
 
 
 def _rebuild_database(
-    path: str, history: EpochHistory, clock: Clock, entropy: Entropy
+    path: str,
+    history: EpochHistory,
+    clock: Clock,
+    entropy: Entropy,
+    prepare: Callable[[Home], None],
 ) -> RepairResult:
     """Copy all readable rows to a new database, then replace the corrupt one with it.
 
@@ -202,6 +214,7 @@ def _rebuild_database(
     delete_database(path + _RESCUED_SUFFIX)
     salvaged = _salvage_rows(path, path + _RESCUED_SUFFIX) if os.path.exists(path) else 0
     with closing(create_home(path + _RESCUED_SUFFIX, entropy.random_bytes)) as home:
+        prepare(home)
         epoch, requeued = start_new_epoch(home, history, clock, entropy)
         home.db.merge_wal()  # Closing would hide a failure to merge the write-ahead log.
     return RepairResult(epoch, requeued, salvaged, _swap_in_rescued(path))

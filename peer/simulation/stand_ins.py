@@ -95,7 +95,7 @@ class SimulatedServices:
         return {
             call.id: cause.added_at + DECISION_DELAY_MS
             for call in agent.home[CallStore].list_open()
-            if (cause := causes.get(call.get_subject(call.journal_id)))
+            if (cause := causes.get(call.subject))
             if self._stand_ins[call.connection].owner != "ignores"
         }
 

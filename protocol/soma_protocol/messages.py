@@ -380,6 +380,7 @@ class OpenApproval:
         digest: The hash of its content, from which `id` is derived.
         asked_at: The time of the request. It tells apart requests with the same content.
         agent: The name of the agent that waits for the decision, or "".
+        request: The ID of that agent's request that waits for it, or "".
         lasting: A phrase that says what an approval for good covers, or "" if there is none.
         is_cut: Whether `text` is only the start, so that the reader may only deny it.
     """
@@ -394,6 +395,7 @@ class OpenApproval:
     lasting: Line = ""
     notes: Evidence = ()
     is_cut: bool = False
+    request: Line = ""
 
 
 @record(kw_only=True)

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 from peer.agents.briefing.models import (
+    HeldCall,
     JournalTurn,
     PastTurn,
     RecentTurn,
@@ -42,13 +43,12 @@ from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.agents.turns.outcomes import SEARCH, SILENCE
 from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
-from peer.agents.turns.succession import is_in_doubt
 from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.exports import name_readers
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import Row, format_timestamp, one_line
+from peer.home.text import Row, format_timestamp, one_line, truncate
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import canonical
@@ -65,6 +65,7 @@ MAX_ALERTS = 5
 MAX_REQUESTS = 10
 MAX_EARLIER_INPUTS = 10  # Of one request, apart from its first.
 MAX_OFFERS = 20
+MAX_HELD_CALLS = 20
 MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
@@ -132,6 +133,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         offers=keep_first("offers", _list_offers(peer) if is_scheduled else (), MAX_OFFERS),
         routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
         proposals=keep_first("proposals", list_current_proposals(peer), MAX_PROPOSALS),
+        held_calls=keep_first("held_calls", _list_held_calls(peer, turn), MAX_HELD_CALLS),
         goals=[TurnGoal(id=goal.id, text=goal.text) for goal in policy.goals],
         values=policy.values,
         team=team,
@@ -184,7 +186,9 @@ def _describe_request(request: TurnMessage | None) -> Row:
 
 
 def _describe_doubt(peer: LocalPeer, turn: TurnRecord) -> Row:
-    return {"may_be_begun": True} if is_in_doubt(peer, turn.journal_id) else {}
+    from peer.agents.connections.doubt import may_be_begun
+
+    return {"may_be_begun": True} if may_be_begun(peer, turn.journal_id) else {}
 
 
 def _describe_run(peer: LocalPeer, row: Row) -> Row:
@@ -257,6 +261,21 @@ def _load_expert_answers(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMe
         for question in questions
         if (answer := find_expert_answer(peer, question.id))
     ]
+
+
+def _list_held_calls(peer: LocalPeer, turn: TurnRecord) -> list[HeldCall]:
+    awaited = peer.home[TurnStore].list_causes("awaited")
+    request_ids = {cause.subject: cause.request_id for cause in awaited}
+    rows = [
+        HeldCall(
+            id=call.id,
+            request=request_ids.get(call.subject, ""),
+            **call.call._replace(data=truncate(call.data, _PARAGRAPH_CHARS))._asdict(),
+        )
+        for call in reversed(peer.home[CallStore].list_open())
+        if call.state == "held"
+    ]
+    return sorted(rows, key=lambda row: row.request != turn.request_id)
 
 
 def _load_call_results(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMessage]:

@@ -38,6 +38,23 @@ class TurnCall(TypedRow):
     is_error: bool
 
 
+class HeldCall(TypedRow):
+    """A call that waits for the owner's approval. `connection` to `data` are the fields of `Call`.
+
+    Attributes:
+        id: Its id, for `Turn.withdraw_call`.
+        request: The id of the request that waits for it.
+        data: The start of its data.
+    """
+
+    id: str
+    request: str
+    connection: str
+    method: str
+    path: str
+    data: str
+
+
 @record
 class TurnMessage(JsonModel):
     """A message for an agent.
@@ -94,7 +111,7 @@ class TurnCause(TypedRow):
         trigger: `slot`, `when`, `watch` or `manual`.
         due_at: The time of the slot or of the event.
         is_continued: Whether an earlier turn has served the run.
-        may_be_begun: For any kind, whether the agent may have worked on it on another machine.
+        may_be_begun: For any kind, whether the agent may have worked on it and lost the record.
     """
 
     kind: str
@@ -339,6 +356,7 @@ class TurnBriefing(JsonModel):
         routines: The next routines and reminders. Their texts may be cut.
         proposals: The proposed changes that are unfinished, or were decided recently.
         open_alerts: The warnings and critical alerts that it has raised and not resolved.
+        held_calls: The agent's calls that wait for approval, those of this request first.
         goals: The signed goals.
         values: The signed values.
         team: The trusted peers, the agents first.
@@ -379,6 +397,7 @@ class TurnBriefing(JsonModel):
     open_alerts: Sequence[QuotedMessage] = ()
     requests: Sequence[OpenRequest] = ()
     offers: Sequence[TurnOffer] = ()
+    held_calls: Sequence[HeldCall] = ()
 
     @property
     def is_restricted(self) -> bool:

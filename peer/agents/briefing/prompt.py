@@ -14,6 +14,7 @@ from typing import Any
 from peer.agents.briefing.builder import list_journal
 from peer.agents.briefing.commands import format_command_hints
 from peer.agents.briefing.models import (
+    HeldCall,
     JournalTurn,
     OpenRequest,
     RecentTurn,
@@ -110,7 +111,7 @@ starts at 0.5. Rate each one that you find right, outdated or wrong; that decide
 sees:"""
 
 _DOUBT_NOTICE = """\
-Because of a move, you may have begun this work on another machine without a record. \
+Because of a restore, a repair or a move, you may have begun this work without a record. \
 Check what is already done. Changes to your files may be lost, even those listed above; redo the \
 missing ones. Each changing call to a connection for this work is held for your owner's approval."""
 
@@ -137,9 +138,11 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
         "team": list(briefing.team),
         "routines": list(briefing.routines),
         "requests": [row for row in briefing.requests if row.id != briefing.request],
+        "held_calls": [row for row in briefing.held_calls if row.request != briefing.request],
     }
     formatters: dict[str, Callable[[Any], str]] = {
         "team": _format_teammate,
+        "held_calls": _format_held_call,
         "routines": partial(_format_routine, peer),
         "requests": partial(_format_open_request, briefing),
         "recent_turns": partial(_format_turn, peer),
@@ -206,6 +209,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | 
         *_format_sections(briefing, is_introduction=False),
         ("proposals", "Changes that you have proposed", map(_format_proposal, briefing.proposals)),
         ("open_alerts", _ALERTS_TITLE, map(_format_alert, briefing.open_alerts)),
+        ("held_calls", "Your held calls", _format_held_calls(briefing, config)),
         ("routines", "Your routines", map(partial(_format_routine, peer), briefing.routines)),
         ("requests", _OPEN_TITLE, map(partial(_format_open_request, briefing), briefing.requests)),
         ("memories", _MEMORY_TITLE, _format_memories(peer, briefing)),
@@ -502,10 +506,26 @@ def _format_connections(peer: LocalPeer, connections: Sequence[Connection]) -> I
             yield quote_request(connection.description)
 
 
+def _format_held_calls(briefing: TurnBriefing, config: AgentConfig) -> Iterator[str]:
+    if briefing.held_calls:
+        means = "withdraw_call" if config.engines else "peer call --withdraw ID"
+        yield (
+            "These wait for your owner, so do not make them again. If one is no longer right, "
+            f"first withdraw it with {means}. You are serving request {briefing.request[:8]}."
+        )
+    yield from map(_format_held_call, briefing.held_calls)
+
+
+def _format_held_call(row: HeldCall) -> str:
+    call = Call(row.connection, row.method, row.path, row.data)
+    text = one_line(format_call(call), _CALL_DATA_CHARS)
+    return f"Call {row.id[:8]} for request {row.request[:8]}:\n{quote_untrusted(text)}"
+
+
 def _format_call_result(call: TurnCall, text: str) -> str:
     request = Call(call.connection, call.method, call.path, one_line(call.data, _CALL_DATA_CHARS))
     status = f" (HTTP {call.status})" if call.status else ""
-    heading = f"Your owner approved it, and it has been sent. The reply{status}:"
+    heading = f"It has been sent. The reply{status}:"
     lines = ["", "The call that you waited for:", quote_untrusted(format_call(request))]
     lines += [heading if call.state == "done" else "The result:"]
     quote = quote_request if call.state == "denied" else quote_untrusted  # The owner's own words.

@@ -11,6 +11,8 @@ permissions  The patterns of `allow`, and the approvals for good.
 states       A call's state, with its journal entry and the cause that awaits it.
 approvals    The owner's decisions, and the notices about unknown calls and broken connections.
 actions      The calls that a message reports to its reader.
+doubt        The calls that the agent may have made without knowing it.
 calls        The rules by which a call is made, replayed or held.
 gateway      Those rules, served by a turn's process to its command, function or engine.
+withdrawal   A turn's withdrawal of a held call.
 """

@@ -15,14 +15,17 @@ from peer.agents.connections.paths import list_repeated_fields
 from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.connections.states import (
     describe_content,
+    find_obsolete_calls,
     find_withdrawal_reason,
     format_call,
     is_unannounced,
     may_send,
     save_call,
 )
-from peer.agents.connections.store import CALL, CallStore, StoredCall
+from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
+from peer.agents.turns.states import UNFINISHED_INPUT_STATES
+from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
@@ -128,7 +131,7 @@ def decide_call(
             raise UsageError("this call has already been decided", "see `peer approve`")
         decided = current._replace(state="approved" if approve else "denied", reason=reason)
         is_lasting = current.is_lasting or (approve and is_lasting)
-        save_call(agent, decided._replace(is_approved=approve, is_lasting=is_lasting))
+        save_call(agent, decided._replace(is_approved=approve, is_lasting=is_lasting, sent_at=0))
 
 
 def _describe_scope(call: StoredCall) -> str:
@@ -150,13 +153,42 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appr
         details={} if call.reason else {"lasting": _describe_scope(call)},
         agent=agent.name,
     )
+    request_id = _find_request_id(agent, call)
+    return replace(request, notes=tuple(_list_notes(agent, call, request_id)), request=request_id)
+
+
+def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
+    store = agent.home[TurnStore]
+    record = store.find_cause(CALL, call.subject) or store.find_turn(call.turn_id)
+    return record.request_id if record else ""
+
+
+def _list_notes(agent: LocalPeer, call: StoredCall, request_id: str) -> Iterator[str]:
+    """Yield the facts that the owner should know before deciding about a call."""
     if call.is_in_doubt:
-        note = f"it may have taken effect; check in {call.connection}, and deny this if it has"
-        return replace(request, notes=(note,))
-    notes = [call.reason] if call.reason else []
+        yield f"it may have taken effect; check in {call.connection}, and deny this if it has"
+    elif call.reason:
+        yield call.reason
+    if _has_new_input(agent, call, request_id):
+        yield f"its request has newer input, which {agent.name} has yet to deal with"
+    other = agent.home[CallStore].find(call.identical_id) if call.identical_id else None
+    if other and (other.send_count or other.state in OPEN_STATES):
+        state = "was sent" if other.send_count else "also waits"
+        yield f"an identical call {state} for the request {_find_request_id(agent, other)[:8]}"
     if names := one_line(", ".join(list_repeated_fields(call.call)), 80):
-        notes.append(f"it sets these fields MORE THAN ONCE, and any value may count: {names}")
-    return replace(request, notes=tuple(notes))
+        yield f"it sets these fields MORE THAN ONCE, and any value may count: {names}"
+
+
+def _has_new_input(agent: LocalPeer, call: StoredCall, request_id: str) -> bool:
+    """Return whether a call's request has later input that no turn has finished with."""
+    causes = agent.home[TurnStore].list_request_causes(request_id) if request_id else []
+    is_later = False
+    for cause in causes:
+        is_new = cause.state in UNFINISHED_INPUT_STATES and not cause.is_served
+        if is_new and (is_later or cause.journal_id != call.journal_id):
+            return True
+        is_later = is_later or cause.subject == call.subject
+    return False
 
 
 def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
@@ -168,11 +200,11 @@ def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall)
 
 
 def _list_undecided_calls(agent: LocalPeer) -> list[StoredCall]:
-    return [
-        call
-        for call in agent.home[CallStore].list_open()
-        if call.state in ("held", "unknown") and not find_withdrawal_reason(agent, call)
+    calls = [
+        call for call in agent.home[CallStore].list_open() if call.state in ("held", "unknown")
     ]
+    obsolete = find_obsolete_calls(agent, calls)
+    return [call for call in calls if call.id not in obsolete]
 
 
 def _is_moving(agent: LocalPeer) -> bool:

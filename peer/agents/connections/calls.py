@@ -2,10 +2,10 @@
 
 A read is sent as it is. A changing call is first compared with the stored ones (CALL-3):
 
-1. If an identical call is open, in any journal, the caller gets its state, and awaits it.
-2. If an earlier attempt has made an identical one, the caller gets its result, once.
-3. It is held if the owner has not permitted it, or if it could repeat an earlier call in other
-   words, or one of the agent's previous machine.
+1. If its journal has an identical call, the caller gets its state, or its result once.
+2. It is refused if an identical call is open for another input of its request, or for another slot
+   of its routine.
+3. It is held if the owner has not permitted it, or if it is in doubt (`doubt.py`).
 4. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
    is done, unknown, or was never sent.
 """
@@ -15,6 +15,9 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
+from hashlib import sha256
+from http import HTTPStatus
 from typing import Any
 
 from peer.agents.connections.absence import read_orders
@@ -23,6 +26,7 @@ from peer.agents.connections.approvals import (
     clear_problem,
     report_problem,
 )
+from peer.agents.connections.doubt import explain_doubt
 from peer.agents.connections.http import HttpTransport
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import find_connection, hash_connection, is_permitted
@@ -37,8 +41,10 @@ from peer.agents.connections.states import (
     find_withdrawal_reason,
     format_call,
     mark_unknown,
+    may_retry,
     may_send,
     save_call,
+    settle_call,
     update_calls,
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
@@ -54,21 +60,19 @@ from peer.agents.connections.transport import (
 )
 from peer.agents.definition.config import Connection
 from peer.agents.journal.store import READ, JournalStore
-from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
-from peer.agents.turns.succession import MAY_BE_MADE, is_in_doubt
 from peer.home.local_peer import LocalPeer
 from peer.home.text import truncate
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
 MAX_DATA_CHARS = 1_000_000
-MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in requests.
+MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in approvals.
 MAX_RECORDED_READS = 50  # For each attempt.
 _READ_CHARS = 400
-_UNAUTHORIZED = 401
+# These replies say that the service has not looked at the call, so they are no result (CALL-8).
+_NOT_NOW = (HTTPStatus.UNAUTHORIZED, HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 _NO_REPLY = Reply("")
-_REWORDED = "it could repeat an earlier call of this request in other words"
 
 TransportOpener = Callable[[Connection], Transport]
 
@@ -81,8 +85,8 @@ class Attempt:
         turn_id: The turn.
         session: The id of the engine's conversation, if it has resumed one.
         matched_ids: The changing calls whose results or states it has been given.
-        repeatable_ids: Those of them for which it may have stopped waiting. An identical call is
-            then its retry, and gets the recorded result once.
+        repeatable_ids: Those of them whose results it may lack, because they were open or it may
+            have stopped waiting. An identical call is then its retry, and gets the result once.
         has_pending_call: Whether it has been told to wait for one of them.
         read_count: The number of its calls that change nothing.
     """
@@ -155,6 +159,7 @@ class ConnectionClient:
         with agent.home.transaction(durable=False):
             turn = self._require_turn(attempt)
             earlier = None if is_read else self._replay(call, turn, attempt)
+            earlier = earlier or (None if is_read else _refuse_duplicate(agent, call, turn))
         if earlier is not None:
             return earlier
         try:
@@ -170,7 +175,7 @@ class ConnectionClient:
         if stored.state == "sending":
             stored, reply = self._send_stored(stored)
         announce_calls(agent)
-        result = _build_result(stored)
+        result = _build_result(stored, attempt)
         return result._replace(images=reply.images, headers=reply.headers)
 
     def _read(self, call: Call, attempt: Attempt) -> CallResult:
@@ -208,9 +213,12 @@ class ConnectionClient:
                 return
             if find_withdrawal_reason(agent, call):
                 return
+            if call.is_retrying and not may_retry(agent, call):
+                return
             if problem:
                 self._record_not_sent(call, problem)
                 return
+            call = call._replace(sent_at=call.sent_at or agent.clock.wall_ms(), reply="", status=0)
             call = save_call(agent, call._replace(state="sending", send_count=call.send_count + 1))
         self._send_stored(call)
 
@@ -275,7 +283,7 @@ class ConnectionClient:
         update_calls(agent)
         identical = [
             stored
-            for stored in (*store.list_open(), *store.list_in_journal(turn.journal_id))
+            for stored in store.list_in_journal(turn.journal_id)
             if stored.call == call and self._may_replay(stored, turn, attempt)
         ]
         if not identical:
@@ -284,21 +292,19 @@ class ConnectionClient:
         unmatched = [stored for stored in identical if stored.id not in attempt.matched_ids]
         stored = min(unmatched or identical, key=lambda entry: entry.entry_id)
         attempt.repeatable_ids.discard(stored.id)
-        is_open = stored.state in OPEN_STATES
-        if stored.journal_id == turn.journal_id:
-            agent.home[JournalStore].mark_replayed(stored.entry_id, turn.id)
-            if not is_open:
-                store.save(stored._replace(turn_id=turn.id))
-        cause = agent.home[TurnStore].find_cause(CALL, stored.get_subject(turn.journal_id))
-        if is_open:
-            await_call(agent, stored, turn.id, turn.journal_id)
-        elif cause and cause.turn_id is None and "settle" in TRANSITIONS[cause.state]:
-            apply_event(agent, cause, "settle")  # No continuation has to deliver it.
-        return _build_result(stored)._replace(is_replayed=True)
+        agent.home[JournalStore].mark_replayed(stored.entry_id, turn.id)
+        if stored.state in OPEN_STATES:
+            await_call(agent, stored, turn.id)
+        else:
+            store.save(stored._replace(turn_id=turn.id))
+            settle_call(agent, stored)
+        return _build_result(stored, attempt)._replace(is_replayed=True)
 
     def _may_replay(self, stored: StoredCall, turn: TurnRecord, attempt: Attempt) -> bool:
         if stored.state in (*OPEN_STATES, "denied") or stored.is_in_doubt:
             return True
+        if stored.state == "withdrawn":  # A function that runs again must not bring it back.
+            return stored.connection_digest == hash_connection(self._connection)
         if stored.state != "done" or stored.id in attempt.matched_ids - attempt.repeatable_ids:
             return False
         # Another part of a split batch, which has succeeded, keeps its calls for itself.
@@ -309,34 +315,33 @@ class ConnectionClient:
         turn = self._agent.home[TurnStore].find_turn(stored.turn_id)
         return turn is not None and turn.outcome == "done" and not turn.is_suspended
 
-    def _could_repeat(self, call: Call, turn: TurnRecord, attempt: Attempt) -> bool:
-        """Return whether a call could be an earlier one of its journal in other words."""
-        for stored in self._agent.home[CallStore].list_in_journal(turn.journal_id):
-            if stored.connection != call.connection:
-                continue
-            if stored.is_in_doubt and _get_endpoint(stored.call) == _get_endpoint(call):
-                return True
-            is_matched = stored.id in attempt.matched_ids or self._has_finished(stored)
-            is_remembered = attempt.session and stored.session == attempt.session
-            has_effect = stored.send_count or stored.state in OPEN_STATES
-            if has_effect and not (is_matched or is_remembered):
-                return True
-        return False
+    def _is_known(self, attempt: Attempt, stored: StoredCall) -> bool:
+        """Return whether an attempt has matched a call, remembers it, or has no need to."""
+        is_remembered = bool(attempt.session) and stored.session == attempt.session
+        return stored.id in attempt.matched_ids or is_remembered or self._has_finished(stored)
 
     def _store_call(self, call: Call, attempt: Attempt) -> StoredCall:
         """Record a new changing call as `held` or as `sending`."""
         agent = self._agent
         turn = self._require_turn(attempt)
-        is_allowed = is_permitted(agent, self._connection, call)
-        reason = _REWORDED if self._could_repeat(call, turn, attempt) else ""
-        reason = MAY_BE_MADE if is_in_doubt(agent, turn.journal_id) else reason
-        is_held = bool(reason) or not is_allowed
+        store = agent.home[CallStore]
+        key = derive_idempotency_key(agent, call, turn)
+        digest = hash_connection(self._connection)
+        # An approval is not used up by an attempt that has changed nothing.
+        is_approved = any(
+            (earlier.idempotency_key, earlier.connection_digest) == (key, digest)
+            for earlier in store.list_in_journal(turn.journal_id)
+            if earlier.state == "failed" and earlier.is_approved
+        )
+        is_known = partial(self._is_known, attempt)
+        reason = "" if is_approved else explain_doubt(agent, call, turn, is_known)
+        is_held = bool(reason) or not (is_approved or is_permitted(agent, self._connection, call))
         if is_held and len(format_call(call)) > MAX_HELD_CHARS:
             raise UsageError(
                 f"the call needs approval, but has over {MAX_HELD_CHARS:,} characters",
                 "make it shorter, or tell your owner",
             )
-        if is_held and len(agent.home[CallStore].list_open()) >= MAX_OPEN_CALLS:
+        if is_held and len(store.list_open()) >= MAX_OPEN_CALLS:
             raise UsageError(
                 f"the call needs approval, but {MAX_OPEN_CALLS} already wait for that",
                 "end your turn, and make it when they are decided",
@@ -347,34 +352,52 @@ class ConnectionClient:
             turn.journal_id,
             agent.home[JournalStore].add_entry(turn.id, CALL, text=text),
             *call,
-            hash_connection(self._connection),
+            digest,
             turn.id,
             "held" if is_held else "sending",
             reason,
             send_count=0 if is_held else 1,
+            idempotency_key=key,
+            sent_at=0 if is_held else agent.clock.wall_ms(),
+            identical_id=store.find_identical_id(call, turn.journal_id) if is_held else "",
         )
         return save_call(agent, stored)
 
     def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Reply]:
         """Send a call that is committed as `sending`. Return its outcome, and the reply."""
         agent = self._agent
+        reply: Reply | SomaError
         try:
-            reply = self._send(call.call, call.id)
-        except NotSentError as error:
-            with agent.home.transaction():
-                unsent = call._replace(send_count=call.send_count - 1)
-                return self._record_not_sent(unsent, str(error)), _NO_REPLY
-        except NoReplyError as error:
-            with agent.home.transaction():
-                return mark_unknown(agent, call, error.problem), _NO_REPLY
+            reply = self._send(call.call, call.idempotency_key or call.id)
+        except (NotSentError, NoReplyError) as error:
+            reply = error
         with agent.home.transaction():
             current = agent.home[CallStore].find(call.id) or call  # `is_lasting` may be revoked.
-            done = current._replace(state="done", reason="", reply=reply.text, status=reply.status)
-            return save_call(agent, done._replace(is_error=reply.is_error)), reply
+            stored = self._record_reply(current._replace(send_count=call.send_count), reply)
+        return stored, reply if isinstance(reply, Reply) else _NO_REPLY
+
+    def _record_reply(self, call: StoredCall, reply: Reply | SomaError) -> StoredCall:
+        """Store the state that a reply, or its absence, gives to a call (CALL-4, CALL-8)."""
+        unsent = call._replace(send_count=call.send_count - 1)
+        if isinstance(reply, NotSentError):
+            return self._record_not_sent(unsent, str(reply))
+        if isinstance(reply, SomaError):
+            return mark_unknown(self._agent, call, reply.problem)
+        call = call._replace(reply=reply.text, status=reply.status)
+        code = f"HTTP {reply.status}" if reply.status else "an error"
+        if reply.status in _NOT_NOW:
+            unsent = call._replace(send_count=unsent.send_count)
+            return self._record_not_sent(unsent, f"the service turned it away for now ({code})")
+        if reply.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            return mark_unknown(self._agent, call, f"the service failed with {code}")
+        if reply.is_error and unsent.is_in_doubt:  # The first time may be the reason for the error.
+            return mark_unknown(self._agent, call, f"the service answered its repeat with {code}")
+        done = call._replace(state="done", reason="", is_error=reply.is_error)
+        return save_call(self._agent, done)
 
     def _record_not_sent(self, call: StoredCall, problem: str) -> StoredCall:
         if call.is_in_doubt:  # The repeat has failed, which says nothing about the first time.
-            again = call._replace(send_count=call.send_count + 1)  # This makes a new request.
+            again = call._replace(send_count=call.send_count + 1)  # This makes a new approval.
             return mark_unknown(self._agent, again, f"it could not be sent again: {problem}")
         return save_call(self._agent, call._replace(state="failed", reason=problem))
 
@@ -387,7 +410,7 @@ class ConnectionClient:
             raise self._report(error) from None
         except NoReplyError as error:
             raise NoReplyError(self._mask(error.problem)) from None
-        if reply.status == _UNAUTHORIZED:
+        if reply.status == HTTPStatus.UNAUTHORIZED:
             remedy = f"replace its secret with `peer agent secret {self._agent.name} KEY`"
             self._report(SomaError("the service rejects its credentials (HTTP 401)", remedy))
         else:
@@ -417,11 +440,40 @@ class ConnectionClient:
         return self._mask(value) if isinstance(value, str) else value
 
 
-def _get_endpoint(call: Call) -> tuple[str, str]:
-    return call.method, call.path.partition("?")[0]
+def derive_idempotency_key(agent: LocalPeer, call: Call, turn: TurnRecord) -> str:
+    """Return the `Idempotency-Key` of a turn's new call, which no restore or move changes (CALL-9).
+
+    It is the hash of the agent's name, the input that began the journal, the call, and the number
+    of identical calls that the journal has sent before.
+    """
+    turns = agent.home[TurnStore].list_journal_turns(turn.journal_id)
+    first = next((row for each in turns for row in json.loads(each.causes)), {})
+    earlier = agent.home[CallStore].list_in_journal(turn.journal_id)
+    count = sum(stored.call == call and stored.send_count > 0 for stored in earlier)
+    text = json.dumps([agent.name, first.get("kind"), first.get("id"), *call, count])
+    return canonical.encode_base32(sha256(text.encode()).digest()[:16])
 
 
-def _build_result(call: StoredCall) -> CallResult:
+def _refuse_duplicate(agent: LocalPeer, call: Call, turn: TurnRecord) -> CallResult | None:
+    """Return the refusal of a call that is open for the same work already, or None (CALL-10)."""
+    store = agent.home[CallStore]
+    identical = [stored for stored in store.list_open() if stored.call == call]
+    related = store.list_of_other_inputs(turn.request_id, turn.journal_id) if identical else []
+    for other in identical:
+        if other in related or store.is_same_slot_work(turn.journal_id, other.journal_id):
+            origin = "input of this request" if other in related else "run of this routine"
+            state = "has an unknown outcome" if other.is_in_doubt else "is still waiting"
+            return CallResult(
+                "refused",
+                f"It was not made, because the identical call {other.id[:8]} of an earlier {origin}"
+                f" {state}. Leave it to that one, and do not make it in other words.",
+            )
+    return None
+
+
+def _build_result(call: StoredCall, attempt: Attempt) -> CallResult:
+    if call.state in OPEN_STATES:  # It may be sent before the attempt asks again.
+        attempt.repeatable_ids.add(call.id)
     return CallResult(
         call.state,
         call.reply if call.state == "done" else describe_outcome(call),

@@ -47,8 +47,6 @@ MAX_REPLY_BYTES = 4 << 20
 _MAX_CONNECT_S = 15.0
 _MAX_REDIRECTS = 5
 _REDIRECTS = (301, 302, 303, 307, 308)
-# A proxy sends these when the service behind it is silent, perhaps after it has acted.
-_PROXY_FAILURES = (502, 504, 520, 524)
 _SHOWN_HEADERS = r"(?i)link|location|retry-after|x-(wp-)?(total.*|next-page)"
 _FORM = r"[\w.%\[\]-]+=[^\s&]*(&[\w.%\[\]-]+=[^\s&]*)*"
 
@@ -104,8 +102,6 @@ class HttpTransport:
             if not is_followed or path is None:
                 break
             call = call._replace(path=path)
-        if response.status in _PROXY_FAILURES and call.method not in READING_METHODS:
-            raise NoReplyError(f"{base.hostname} lost the reply (HTTP {response.status})")
         return self._build_reply(base, target, response)
 
     def _fill_base(self) -> SplitResult:

@@ -21,6 +21,7 @@ def find_connection(agent: LocalPeer, name: str) -> Connection | None:
 def hash_connection(connection: Connection) -> str:
     """Return the digest of the settings that decide where a call goes, and as whom."""
     fields = dump_fields(connection) | {"description": "", "allow": ()}
+    del fields["idempotent"]  # Approvals store digests from before this key existed.
     return sha256(canonical.encode(fields)).hexdigest()[:32]
 
 

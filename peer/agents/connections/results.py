@@ -21,7 +21,8 @@ class CallResult(NamedTuple):
     """The outcome of a call, without secrets.
 
     Attributes:
-        state: `done` if the service has replied, or else another `CallState`.
+        state: `done` if the service has replied, `refused` if an identical call is open elsewhere,
+            or else another `CallState`.
         text: The body of the reply, or else the description of the state.
         id: The id of a changing call, or "" for a read.
         status: The HTTP status code, or 0.
@@ -57,10 +58,11 @@ class CallPendingError(HumanNeededError):
 
 
 class CallError(SomaError):
-    """A call was denied or could not be sent, or the service reports an error.
+    """A call was refused, denied or could not be sent, or the service reports an error.
 
     Attributes:
-        state: `done` if the service has replied, or else `failed`, `denied` or `withdrawn`.
+        state: `done` if the service has replied, or else `failed`, `refused`, `denied` or
+            `withdrawn`. A call that has `failed` has changed nothing, and can be made again.
         status: The HTTP status code, or 0.
         text: The body of the reply, or else the reason.
     """

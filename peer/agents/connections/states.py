@@ -6,36 +6,44 @@ functions that change a call require a transaction.
 
 from __future__ import annotations
 
-from peer.agents.connections.permissions import format_target, is_connection_unchanged
+from collections.abc import Sequence
+
+from peer.agents.connections.permissions import find_connection, format_target, hash_connection
 from peer.agents.connections.results import format_failure
 from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
 from peer.agents.connections.transport import Call
+from peer.agents.definition.config import load_agent_config
 from peer.agents.journal.store import JournalStore
 from peer.agents.turns.outcomes import continue_requests
-from peer.agents.turns.states import apply_event
+from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
+from peer.home.storage import Home, state_keys
 from peer.home.text import truncate
 from peer.trust.approvals.kinds import hash_content
 from peer.trust.governance.authorization import get_authorization
+from soma_protocol import HOUR_MS
 
 SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
 RESTART_DELAY_MS = 12_000  # The time that such a process has to take its lock.
+MAX_RETRY_DELAY_MS = 30_000
+RETRY_PERIOD_MS = HOUR_MS  # A service remembers an `Idempotency-Key` only for some time.
 INTERRUPTED = "its process ended before the reply came"
 MAX_JOURNAL_CHARS = 2_000
 MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
+_MAX_REFUSAL_CHARS = 400  # Of a reply that is no result.
 _NOT_RESENT = (
-    "It was sent and no reply came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
+    "It was sent and no result came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
     " sent again, because the owner has decided so or it was withdrawn"
 )
+_RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
     "held": "This machine has not made it, and it waits for the owner's approval",
     "approved": "The owner has approved it, and it is about to be made",
     "sending": "It has been sent, and the reply has not come yet",
     "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",
-    "failed": "It could not be sent",
+    "failed": "It has changed nothing, and can be made again",
     "denied": "The owner has denied it, so it was not made",
     "withdrawn": "It was withdrawn",
 }
@@ -66,51 +74,88 @@ def describe_outcome(call: StoredCall) -> str:
     description = _DESCRIPTIONS[call.state]
     if call.is_in_doubt and call.state not in OPEN_STATES:
         description = _NOT_RESENT
-    return f"{': '.join(filter(None, [description, call.reason])).removesuffix('.')}."
+    elif call.is_retrying:
+        description = _RETRYING
+    text = f"{': '.join(filter(None, [description, call.reason])).removesuffix('.')}."
+    reply = truncate(call.reply, _MAX_REFUSAL_CHARS) if call.state in ("failed", "unknown") else ""
+    return f"{text}\n{reply}" if reply else text
 
 
-def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
-    """Store a call in its new state, let its turn wait for it or continue, and return it."""
-    home = agent.home
-    call = call._replace(changed_at=agent.clock.wall_ms())
+def store_call(home: Home, call: StoredCall) -> None:
+    """Store a call, and describe its state in its journal entry."""
     home[CallStore].save(call)
     if call.state != "sending":  # Without a result, the entry reads as unknown.
         result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)
         home[JournalStore].set_result(call.entry_id, result)
-    if call.state in ("held", "unknown"):
-        await_call(agent, call, call.turn_id, call.journal_id)
-    elif call.state not in OPEN_STATES:
-        for cause in home[TurnStore].list_causes("awaited"):
-            if cause.subject == call.get_subject(cause.journal_id or 0):
+
+
+def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
+    """Store a call in its new state, let its turn wait for it or continue, and return it."""
+    call = call._replace(changed_at=agent.clock.wall_ms())
+    store_call(agent.home, call)
+    if call.state not in OPEN_STATES:
+        for cause in agent.home[TurnStore].list_causes("awaited"):
+            if cause.kind == CALL and cause.subject.partition("/")[0] == call.id:
                 apply_event(agent, cause, "arrive")
                 continue_requests(agent)  # The service ticks only for a pending request.
+    elif call.state != "sending":
+        await_call(agent, call, call.turn_id)
     return call
 
 
-def await_call(agent: LocalPeer, call: StoredCall, turn_id: int, journal_id: int) -> None:
-    """Let a turn's journal wait for an open call, unless it does already."""
+def await_call(agent: LocalPeer, call: StoredCall, turn_id: int) -> None:
+    """Let an open call's journal wait for it, unless it does already."""
     # The owner's decision starts a new chain, so the depth is 0.
-    subject = call.get_subject(journal_id)
-    cause = Cause(
-        CALL,
-        subject,
-        "awaited",
-        agent.clock.wall_ms(),
-        f"the result of a call to {call.connection}",
-    )
-    agent.home[TurnStore].add_cause(cause._replace(parent_turn=turn_id, journal_id=journal_id))
+    text = f"the result of a call to {call.connection}"
+    cause = Cause(CALL, call.subject, "awaited", agent.clock.wall_ms(), text)
+    agent.home[TurnStore].add_cause(cause._replace(parent_turn=turn_id, journal_id=call.journal_id))
+
+
+def settle_call(agent: LocalPeer, call: StoredCall) -> None:
+    """Record that a turn of a call's journal has its outcome, so that no continuation brings it."""
+    cause = agent.home[TurnStore].find_cause(CALL, call.subject)
+    if cause and cause.turn_id is None and "settle" in TRANSITIONS[cause.state]:
+        apply_event(agent, cause, "settle")
 
 
 def mark_unknown(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
-    """Leave a call that may have reached its service to the owner (CALL-4), and return it."""
-    return save_call(agent, call._replace(state="unknown", reason=reason, is_announced=False))
+    """Have a call that may have taken effect retried, or leave it to the owner (CALL-4, CALL-9)."""
+    unknown = call._replace(state="unknown", reason=reason, is_announced=False)
+    if not may_retry(agent, call):
+        return save_call(agent, unknown)
+    delay_ms = min((2**call.send_count - 2) * 1_000, MAX_RETRY_DELAY_MS)
+    due_at = agent.clock.wall_ms() + delay_ms
+    return save_call(agent, unknown._replace(state="approved", is_approved=True, due_at=due_at))
+
+
+def may_retry(agent: LocalPeer, call: StoredCall) -> bool:
+    """Return whether the host may send a call again without asking the owner."""
+    connection = find_connection(agent, call.connection)
+    is_recent = call.sent_at > 0 and 0 <= agent.clock.wall_ms() - call.sent_at < RETRY_PERIOD_MS
+    is_safe = connection is not None and connection.idempotent and is_recent
+    return is_safe and not find_withdrawal_reason(agent, call)
 
 
 def find_withdrawal_reason(agent: LocalPeer, call: StoredCall) -> str:
     """Return why an open call must not be sent any more, or ""."""
-    if not agent.home[TurnStore].list_inputs(call.journal_id):
-        return "its request was cancelled"
-    return "" if is_connection_unchanged(agent, call) else "its connection has changed"
+    return find_obsolete_calls(agent, [call]).get(call.id, "")
+
+
+def find_obsolete_calls(agent: LocalPeer, calls: Sequence[StoredCall]) -> dict[str, str]:
+    """Return the reason for each of some open calls that must not be sent any more, by its id."""
+    if not calls:
+        return {}
+    store = agent.home[TurnStore]
+    served_ids = {cause.journal_id for cause in store.list_causes() if cause.parent_turn is None}
+    connections = load_agent_config(agent.home).connections
+    digests = {connection.name: hash_connection(connection) for connection in connections}
+    reasons = {}
+    for call in calls:
+        if call.journal_id not in served_ids and not store.list_inputs(call.journal_id):
+            reasons[call.id] = "its request was cancelled"
+        elif digests.get(call.connection) != call.connection_digest:
+            reasons[call.id] = "its connection has changed"
+    return reasons
 
 
 def is_abandoned(agent: LocalPeer, call: StoredCall) -> bool:
@@ -128,14 +173,23 @@ def is_unannounced(call: StoredCall) -> bool:
     return call.state in ("held", "unknown") and not call.is_announced
 
 
+def awaits_decision(call: StoredCall) -> bool:
+    """Return whether the owner has been asked about a call, so that a tick has nothing to do."""
+    return call.state in ("held", "unknown") and call.is_announced
+
+
 def update_calls(agent: LocalPeer) -> None:
     """Mark the abandoned calls as unknown, and withdraw the obsolete ones (CALL-5)."""
-    for call in agent.home[CallStore].list_open():
+    calls = agent.home[CallStore].list_open()
+    obsolete = find_obsolete_calls(agent, calls)
+    for call in calls:
         if is_abandoned(agent, call):
             mark_unknown(agent, call, INTERRUPTED)
+        elif call.is_retrying and not may_retry(agent, call):
+            mark_unknown(agent, call, call.reason)
         elif call.state == "sending" or (call.is_in_doubt and is_unannounced(call)):
             continue  # The owner must hear of it even if it is obsolete.
-        elif reason := find_withdrawal_reason(agent, call):
+        elif reason := obsolete.get(call.id):
             save_call(agent, call._replace(state="withdrawn", reason=reason))
 
 
@@ -155,7 +209,7 @@ def list_due_calls(agent: LocalPeer) -> list[StoredCall]:
         return []
     # A time that is too far ahead dates from before the clock was set back.
     now_ms = agent.clock.wall_ms()
-    return [call for call in calls if not 0 < call.due_at - now_ms <= RESTART_DELAY_MS]
+    return [call for call in calls if not 0 < call.due_at - now_ms <= MAX_RETRY_DELAY_MS]
 
 
 def needs_tick(agent: LocalPeer) -> bool:

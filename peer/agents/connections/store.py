@@ -12,13 +12,13 @@ from soma_protocol.records import NamedTuple
 CALL = "call"  # The kind of a call's journal entry, of its cause and of its approval.
 CallState = Literal[
     "held",  # It waits for the owner's approval.
-    "approved",  # It waits for the host to send it.
+    "approved",  # It waits for the host to send it, or to retry it on an idempotent connection.
     "sending",  # It may have left, and the process that sends it is to store the reply.
-    "unknown",  # It may have left, and no reply will come. It waits for the owner.
+    "unknown",  # It may have left, and no result will come. It waits for the owner.
     "done",  # The service has replied, possibly with an error.
-    "failed",  # It could not be sent.
+    "failed",  # It could not be sent, or the service has turned it away for now.
     "denied",
-    "withdrawn",  # Its request was cancelled, or its connection has changed.
+    "withdrawn",  # By a turn, or because its request was cancelled or its connection has changed.
 ]
 OPEN_STATES: tuple[CallState, ...] = ("held", "approved", "sending", "unknown")
 
@@ -27,13 +27,13 @@ class StoredCall(NamedTuple):
     """A changing call. The four fields after `entry_id` are those of `Call`.
 
     Attributes:
-        id: Random. It is also its `Idempotency-Key`.
+        id: Random.
         journal_id: The journal of the turn that made it.
         entry_id: Its entry there, which describes it.
         connection_digest: The result of `hash_connection` when it was made.
         turn_id: The latest turn that made it, or that got its result by repeating it.
         reason: The reason for its state, or "".
-        send_count: The number of times that it may have reached the service.
+        send_count: The number of times that it may have taken effect.
         reply: The body of the reply, without secrets.
         status: The HTTP status code of the reply, or 0.
         is_error: Whether the reply reports a failure.
@@ -43,6 +43,10 @@ class StoredCall(NamedTuple):
         is_announced: Whether the owner has been asked about its present state.
         session: The engine's conversation that contains its result, or "".
         changed_at: The wall-clock time at which it got its state.
+        idempotency_key: The result of `derive_idempotency_key`, or "" if `id` serves as that.
+        sent_at: The wall-clock time at which a turn or an approval had it sent, or 0. The host's
+            own retries leave it unchanged.
+        identical_id: If it was held, the latest identical call of another journal, or "".
     """
 
     id: str
@@ -66,15 +70,19 @@ class StoredCall(NamedTuple):
     is_announced: bool = False
     session: str = ""
     changed_at: int = 0
+    idempotency_key: str = ""
+    sent_at: int = 0
+    identical_id: str = ""
 
     @property
     def call(self) -> Call:
-        """The request."""
+        """The part that is sent."""
         return Call(self.connection, self.method, self.path, self.data)
 
-    def get_subject(self, journal_id: int) -> str:
-        """Return the subject of the cause with which a journal awaits it."""
-        return f"{self.id}/{journal_id}"
+    @property
+    def subject(self) -> str:
+        """The subject of the cause with which its journal awaits it."""
+        return f"{self.id}/{self.journal_id}"
 
     @property
     def is_in_doubt(self) -> bool:
@@ -92,10 +100,21 @@ class StoredCall(NamedTuple):
             return "held"
         return "refused" if self.state == "failed" else "denied"
 
+    @property
+    def is_retrying(self) -> bool:
+        """Whether its outcome is unknown, and the host is to send it again unasked."""
+        return self.state == "approved" and self.sent_at > 0
+
 
 _FIELDS = ", ".join(StoredCall._fields)
 _PLACEHOLDERS = make_placeholders(StoredCall._fields)
 _IS_OPEN = f"state IN {OPEN_STATES}"
+# Joins each run `other` of the routine of the run `own`, with its cause.
+_RUNS = (
+    "routine_run AS own JOIN routine_run AS other USING (routine)"
+    " CROSS JOIN turn_cause ON kind = 'routine' AND turn_cause.subject = other.subject"
+)
+_SUBJECTS = "SELECT subject FROM turn_cause WHERE +kind = 'routine' AND journal_id = "
 
 
 class CallStore(Store):
@@ -115,12 +134,58 @@ class CallStore(Store):
         return [StoredCall(*row) for row in self._db.read_cached(sql)]
 
     def list_in_journal(self, journal_id: int) -> list[StoredCall]:
-        """Return the calls that the turns of a journal have made or awaited."""
-        awaited = (
-            "SELECT substr(subject, 1, instr(subject, '/') - 1) FROM turn_cause"
-            f" WHERE journal_id = ?1 AND kind = '{CALL}'"
+        """Return the calls that the turns of a journal have made."""
+        return self._select("journal_id = ?", journal_id)
+
+    def list_of_other_inputs(self, request_id: str, journal_id: int) -> list[StoredCall]:
+        """Return the calls of a request, except those of one journal."""
+        journals = "SELECT journal_id FROM turn_cause WHERE request_id = ? AND request_id <> ''"
+        return self._select(
+            f"journal_id IN ({journals}) AND journal_id <> ?", request_id, journal_id
         )
-        return self._select(f"journal_id = ?1 OR id IN ({awaited})", journal_id)
+
+    def is_same_slot_work(self, journal_id: int, other_id: int) -> bool:
+        """Return whether two journals serve slots of one routine, with the same data of `when`."""
+        sql = (
+            f"SELECT 1 FROM {_RUNS} WHERE own.subject IN ({_SUBJECTS}?1)"
+            f" AND other.subject IN ({_SUBJECTS}?2) AND own.data IS other.data"
+            ' AND own."trigger" IN (\'slot\', \'when\') AND other."trigger" = own."trigger"'
+        )
+        return self._db.read_one(sql, journal_id, other_id) is not None
+
+    def list_of_failed_runs(self, subject: str) -> list[StoredCall]:
+        """Return the calls that a run's predecessors have sent since one succeeded or waited."""
+        earlier = (
+            f"FROM {_RUNS} WHERE own.subject = ?1 AND other.subject <> ?1"
+            " AND other.due_at <= own.due_at"
+        )
+        is_sound = "is_served AND NOT failures AND turn_cause.state <> 'held'"
+        last_sound = (
+            f"SELECT other.due_at {earlier} AND {is_sound} ORDER BY other.due_at DESC LIMIT 1"
+        )
+        journals = (
+            f"SELECT turn_cause.journal_id {earlier} AND NOT ({is_sound})"
+            f" AND other.due_at >= coalesce(({last_sound}), 0)"
+        )
+        return self._select(f"send_count AND journal_id IN ({journals})", subject)
+
+    def find_identical_id(self, call: Call, journal_id: int) -> str:
+        """Return the latest identical call of another journal that is open or was sent, or ""."""
+        row = self._db.read_one(
+            "SELECT id FROM call WHERE (connection, method, path, data) = (?, ?, ?, ?)"
+            f" AND journal_id <> ? AND (send_count OR {_IS_OPEN}) ORDER BY entry_id DESC LIMIT 1",
+            *call,
+            journal_id,
+        )
+        return "" if row is None else str(row[0])
+
+    def list_withdrawn(self) -> list[StoredCall]:
+        """Return the calls that were withdrawn before they were sent."""
+        return self._select("state = 'withdrawn' AND NOT send_count")
+
+    def revoke_unused_approvals(self) -> None:
+        """Let the repeat of an approved call that has failed need a new approval."""
+        self._db.write("UPDATE call SET is_approved = 0 WHERE state = 'failed' AND is_approved")
 
     def list_changed_since(self, since_ms: int) -> list[StoredCall]:
         """Return the calls that have got their state since a wall-clock time, newest first."""

@@ -55,6 +55,7 @@ class Connection:
         env: The name and value of each environment variable of a local server.
         hosts: The hosts that a local server may reach, each as `HOST` or `HOST:PORT`.
         allow: The patterns of the calls that need no approval: `METHOD PATH`, or a tool's name.
+        idempotent: Whether the API honours `Idempotency-Key`, so that an unknown call is retried.
     """
 
     name: str
@@ -66,6 +67,7 @@ class Connection:
     env: tuple[tuple[str, str], ...] = ()
     hosts: tuple[str, ...] = ()
     allow: tuple[str, ...] = ()
+    idempotent: bool = False
 
     @property
     def secret_keys(self) -> list[str]:
@@ -177,6 +179,11 @@ def load_agent_config(home: Home) -> AgentConfig:
     data = home.state.get(state_keys.AGENT_CONFIG)
     if data is None:
         raise ValueError("the peer is not an agent")
+    return decode_agent_config(data)
+
+
+def decode_agent_config(data: bytes) -> AgentConfig:
+    """Return the configuration that `save_agent_config` has stored as some bytes."""
     fields = _freeze(canonical.decode(data))
     fields["routines"] = tuple(Routine(**routine) for routine in fields["routines"])
     fields["connections"] = tuple(Connection(**entry) for entry in fields["connections"])

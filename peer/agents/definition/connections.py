@@ -29,6 +29,7 @@ CONNECTION_KEYS: Mapping[str, tuple[Any, str]] = {
     "env": (dict[str, str], '{ PASSWORD = "${MAIL_PASSWORD}" }'),
     "hosts": (list[str], '["imap.example.org:993"]'),
     "allow": (list[str], '["POST /notes", "PUT /orders/*"], or ["list_*"] for MCP'),
+    "idempotent": (bool, "true"),
 }
 _MAX_DESCRIPTION_CHARS = 2_000
 _MAX_PORT = 65_535
@@ -58,6 +59,10 @@ def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
         return {"mcp_command": _parse_command(value)}
     if key == "allow":
         return {key: tuple(_parse_pattern(text, is_http="url" in table) for text in value)}
+    if key == "idempotent":
+        if value and "url" not in table:
+            raise UsageError("an MCP server gets no Idempotency-Key", "remove it")
+        return {key: value}
     if is_local and key == "headers":
         raise UsageError("a local server gets no headers", "use env")
     if not is_local and key != "headers":
@@ -158,6 +163,7 @@ def dump_connection(connection: Connection) -> dict[str, Any]:
         "env": dict(connection.env),
         "hosts": list(connection.hosts),
         "allow": list(connection.allow),
+        "idempotent": connection.idempotent,
     }
     return {key: value for key, value in table.items() if value}
 
@@ -176,6 +182,8 @@ def describe_connection(connection: Connection) -> Iterator[str]:
         yield f"let it call {name} unasked with {', '.join(free)}; ask you about other calls"
     else:
         yield f"ask you before each call to {name}"
+    if connection.idempotent:
+        yield f"retry unknown calls to {name} unasked, trusting it to honour Idempotency-Key"
 
 
 def describe_destination(connection: Connection) -> str:

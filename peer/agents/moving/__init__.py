@@ -4,7 +4,6 @@
     files     Compare the copy's files with the new directory, and write them.
     plan      Check a move, and find what will be missing. It changes nothing.
     restore   Create the agent from the copy, under a new key.
-    doubt     Hold the calls that both machines could make.
 
 The old key stays valid, and the copy stays, until a steward admits the new key. That one signature
 is the move. Every step before it can be repeated, and lets the new key take no turn.

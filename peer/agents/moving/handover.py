@@ -11,6 +11,7 @@ from contextlib import closing
 from typing import NoReturn
 
 from peer.agents.connections.absence import fetch_heartbeat
+from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.store import CallStore
 from peer.agents.hosting import claim_shared_folder
 from peer.agents.replication.copies import AgentCopy, find_copy, open_copy
@@ -59,6 +60,21 @@ def send_final_copy(agent: LocalPeer) -> None:
         if home.state.has(state_keys.HANDOVER_TO):
             home.state.put(state_keys.IS_HANDED_OVER, 1)
     send_copies(agent)
+
+
+def end_handover(agent: LocalPeer) -> bool:
+    """Keep an agent on its old machine, and return whether it had already sent a final copy.
+
+    A machine with the final copy makes the calls for its work unasked. This one cannot know whether
+    that move has been given up, so it takes on the doubt (HOSTED-13).
+    """
+    state = agent.home.state
+    with agent.home.transaction():
+        if is_handed_over := state.has(state_keys.IS_HANDED_OVER):
+            begin_doubt(agent.home, agent.clock.wall_ms())
+        state.put_all({state_keys.HANDOVER_TO: None, state_keys.IS_HANDED_OVER: None})
+        state.delete(state_keys.IS_FOLDER_RELEASED)
+    return is_handed_over
 
 
 def is_final(copy: AgentCopy | None, agent: Member, request_id: str) -> bool:

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from peer.agents import hosting
+from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.states import save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
 from peer.agents.moving import files
-from peer.agents.moving.doubt import doubt_unfinished_work
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.replication.copies import COPIES_LOCK, restore_rows
 from peer.agents.routines.folders import list_folder
@@ -115,7 +115,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
     blobs = FolderBlobStore(os.path.join(copy.folder, BLOB_FOLDER))
     for sha256 in filter(blobs.get_size, copy.attachments):
         agent.blobs.put(blobs.read_chunks(sha256))
-    with database.transaction():
+    with hosting.keep_spare_definition(database), database.transaction():
         restore_rows(copy, database)
         save_agent_config(database, plan.config)
         database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
@@ -132,11 +132,19 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
         database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, 1)
         if not plan.is_final:
-            doubt_unfinished_work(agent)
+            _end_lost_turn(agent)
+            begin_doubt(database, host.clock.wall_ms())
             _await_senders(agent, host, plan.member.host)
     definition = database.state.get(state_keys.AGENT_DEFINITION)
     if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
         write_definition(plan.config.directory, definition)
+
+
+def _end_lost_turn(agent: LocalPeer) -> None:
+    store = agent.home[TurnStore]
+    if turn := store.get_running_turn():
+        error = "its machine was lost"
+        store.update_turn(turn.id, outcome="failed", ended_at=agent.clock.wall_ms(), error=error)
 
 
 def _remove_unshown_rights(agent: LocalPeer, plan: MovePlan) -> None:
@@ -152,6 +160,7 @@ def _remove_unshown_rights(agent: LocalPeer, plan: MovePlan) -> None:
     home.db.write("DELETE FROM routine WHERE name IS NULL")
     home.db.write("UPDATE routine_run SET folder = ? WHERE folder <> ''", _LOST_FOLDER)
     home.db.write("DELETE FROM item WHERE id GLOB '*[^a-z0-9]*'")  # An id names a turn's folder.
+    home[CallStore].revoke_unused_approvals()
     for call in home[CallStore].list_open():
         if plan.is_final and call.state == "approved":  # Otherwise its outcome is unknown.
             waiting = call._replace(state="unknown" if call.is_in_doubt else "held")

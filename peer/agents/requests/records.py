@@ -326,7 +326,7 @@ def _describe_call(
 ) -> Span:
     """Return a call's span, which lasts from its hold until the turn that gets its result."""
     state, remark = _CALL_STATES[call.state]
-    subject = call.get_subject(entry.journal_id)
+    subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
     end_ms = next((_to_time(turn.started_at) for turn in turns if subject in turn.causes), None)
     title, _, data = str(entry.text).partition("\n")

@@ -6,11 +6,13 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Literal
 
+from peer.home.schedule import NEVER
 from peer.home.storage.database import Store, make_placeholders
 from soma_protocol.records import NamedTuple
 
 Author = Literal["owner", "agent", "default"]
 Trigger = Literal["slot", "when", "watch", "manual"]
+NEXT_RUN = "*"  # In `doubted_run`, until a run makes a changing call.
 
 
 class StoredRoutine(NamedTuple):
@@ -37,6 +39,8 @@ class StoredRoutine(NamedTuple):
         notice: A message for the owner that has yet to be sent.
         request_id: For a reminder, the request that has set it.
         skipped_at: The time at which a slot was last skipped, or 0.
+        doubted_run: The subject of its first run with a changing call since the agent may have lost
+            records, or `NEXT_RUN`, or "".
     """
 
     name: str
@@ -62,6 +66,12 @@ class StoredRoutine(NamedTuple):
     notice: str = ""
     request_id: str = ""
     skipped_at: int = 0
+    doubted_run: str = ""
+
+    @property
+    def is_timed(self) -> bool:
+        """Whether it has a schedule."""
+        return self.every not in ("", NEVER)
 
     @property
     def is_reminder(self) -> bool:
@@ -130,6 +140,12 @@ class RoutineStore(Store):
         """Set columns of a routine, which are named like the fields of `StoredRoutine`."""
         assignments = ", ".join(f'"{column}" = ?' for column in columns)
         self._db.write(f"UPDATE routine SET {assignments} WHERE name = ?", *columns.values(), name)
+
+    def doubt_next_runs(self) -> None:
+        """Mark the routines that find their own work, which may be work that is already done."""
+        for routine in self.list_all():
+            if routine.is_timed or routine.watch:
+                self.update(routine.name, doubted_run=NEXT_RUN)
 
     def delete(self, name: str) -> None:
         """Delete a routine and the record of its files. Its runs remain."""

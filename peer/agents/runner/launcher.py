@@ -93,6 +93,10 @@ def update_agent(peer: LocalPeer) -> None:
             recover_undo(peer)
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
+            if peer.home.state.has(state_keys.DOUBT_AWAITS_ADMISSION):
+                from peer.agents.connections.doubt import doubt_until_admission
+
+                doubt_until_admission(peer)
             call_states.update_calls(peer)
             collect_causes(peer)
             collect_runs(peer)
@@ -167,13 +171,14 @@ def is_idle(peer: LocalPeer) -> bool:
         and not peer.home[RoutineStore].has_due_slot(now_ms)
         and not peer.home[RoutineStore].has_notice()
         and not list_due_checks(peer)
-        and not peer.home[CallStore].list_open()
+        and all(map(call_states.awaits_decision, peer.home[CallStore].list_open()))
         and not list_proposals(peer, "approved")
         and not _is_review_due(peer)
         and os.path.isdir(load_agent_config(peer.home).directory)
         and all(
             cause.state == "pending" and cause.due_at > now_ms and not cause.failures
             for cause in peer.home[TurnStore].list_causes("awaited", "pending")
+            if cause.kind != CALL
         )
     )
 

@@ -34,7 +34,6 @@ _TITLE_CHARS = 76
 def collect_causes(peer: LocalPeer) -> None:
     """Store the causes that have arisen since the last call. Requires a transaction."""
     _follow_clock(peer)
-    succession.extend_doubt(peer)
     _collect_items(peer)
     if any(cause.kind == LINKED for cause in peer.home[TurnStore].list_causes("pending")):
         from peer.agents.turns.linked import decline_stale_questions

@@ -1,9 +1,7 @@
 """Treat the work that an agent has inherited from an earlier key of its name.
 
-Unless that key's machine has handed the agent over, it may have begun any work that was due before
-the change. It may also have been resumed, if the admission did not follow the handover at once.
-Such work is *in doubt* (HOSTED-13). A request that a copy shows as unfinished may even
-have its answer, so it waits until its sender has said which messages are handled (HOSTED-10).
+A request that a copy shows as unfinished may have its answer, so it waits until its sender has said
+which messages are handled (HOSTED-10). `peer.agents.connections.doubt` holds the calls for it.
 
 All functions that write require a transaction.
 """
@@ -16,31 +14,12 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.policy import is_from_owner
 from soma_protocol.messages import ActionList, Body, Handled, Handover, Item, Note, build_item
 from soma_protocol.records import replace
 
-MAY_BE_MADE = "the agent may have made this call already on another machine"
 _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found within this time.
-
-
-def extend_doubt(agent: LocalPeer) -> None:
-    """Let the doubt last until the agent's admission, since its earlier key was valid so long."""
-    state = agent.home.state
-    if state.has(state_keys.DOUBT_AWAITS_ADMISSION) and (roster := get_authorization(agent).roster):
-        admitted_at = min(roster.at, agent.clock.wall_ms())
-        state.put(state_keys.DOUBT_UNTIL, max(state.get(state_keys.DOUBT_UNTIL), admitted_at))
-        state.delete(state_keys.DOUBT_AWAITS_ADMISSION)
-        agent.home.db.write("UPDATE call SET reason = ? WHERE state = 'held'", MAY_BE_MADE)
-
-
-def is_in_doubt(agent: LocalPeer, journal_id: int) -> bool:
-    """Return whether another machine may have begun one of a journal's requests."""
-    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
-    requests = agent.home[TurnStore].list_inputs(journal_id) if until_ms else []
-    return any(find_origin_ms(agent, cause) <= until_ms for cause in requests)
 
 
 def find_origin_ms(agent: LocalPeer, cause: Cause) -> int:

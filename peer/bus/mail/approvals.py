@@ -69,8 +69,15 @@ class RemoteApprovals(ApprovalKind):
                 notes = [f"your {copy.details['decision']} is sent; {effect}"]
             elif copy.details["is_cut"]:
                 obstacle = f"this is only its start; to read all, run `peer approve` on {host}"
-            agent = copy.details.get("agent", "")
-            yield replace(copy, sender=host, agent=agent, notes=tuple(notes), obstacle=obstacle)
+            agent, request = (copy.details.get(name, "") for name in ("agent", "request"))
+            yield replace(
+                copy,
+                sender=host,
+                agent=agent,
+                request=request,
+                notes=tuple(notes),
+                obstacle=obstacle,
+            )
 
     def decide(self, approval: Approval) -> None:
         """Send the decision to the request's host."""
@@ -191,7 +198,8 @@ def share_approvals(peer: LocalPeer) -> None:
 
 
 def _make_stamp(context: object, approval: Approval) -> str:
-    return hashlib.sha256(ascii((context, approval.id, approval.at)).encode()).hexdigest()[:16]
+    content = (context, approval.id, approval.at, approval.notes)
+    return hashlib.sha256(ascii(content).encode()).hexdigest()[:16]
 
 
 def _send_approvals(
@@ -221,6 +229,7 @@ def _describe_approval(approval: Approval) -> OpenApproval:
         summary=fit(approval.summary),
         text=text,
         agent=approval.agent,
+        request=approval.request,
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
         notes=tuple(map(fit, approval.notes[: limits.evidence_max])),
     )
@@ -270,6 +279,7 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
             "key": key,
             "kind": new.kind,
             "agent": new.agent,
+            "request": new.request,
             "is_cut": new.is_cut,
         }
         store.save(

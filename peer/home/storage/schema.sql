@@ -673,7 +673,10 @@ CREATE TABLE call (
     is_lasting        INTEGER NOT NULL,
     is_announced      INTEGER NOT NULL,
     session           TEXT NOT NULL,
-    changed_at        INTEGER NOT NULL DEFAULT 0
+    changed_at        INTEGER NOT NULL DEFAULT 0,
+    idempotency_key   TEXT NOT NULL DEFAULT '',
+    sent_at           INTEGER NOT NULL DEFAULT 0,
+    identical_id      TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX call_changed ON call (changed_at);
 CREATE INDEX call_journal ON call (journal_id);
@@ -721,7 +724,8 @@ CREATE TABLE routine (
     is_failure_reported INTEGER NOT NULL,
     notice              TEXT NOT NULL,
     request_id          TEXT NOT NULL DEFAULT '',
-    skipped_at          INTEGER NOT NULL DEFAULT 0
+    skipped_at          INTEGER NOT NULL DEFAULT 0,
+    doubted_run         TEXT NOT NULL DEFAULT ''
 );
 
 CREATE TABLE routine_run (

@@ -157,7 +157,9 @@ def _describe_result(result: CallResult) -> str:
     if result.state in OPEN_STATES:
         return f"{label} is pending; {WAIT_ADVICE}.\n{quote_untrusted(result.text)}"
     if result.state != "done":
-        return f"{label} has not succeeded.\n{quote_untrusted(result.text)}"
+        texts = [*(f"{name}: {value}" for name, value in result.headers), result.text]
+        quoted = quote_untrusted("\n".join(texts)[:MAX_REPLY_CHARS])
+        return f"{label} has not succeeded.\n{quoted}"
     verb = "was already made, so it is not sent again" if result.is_replayed else "was made"
     status = f" HTTP {result.status}." if result.status else ""
     lines = [f"{label} {verb}.{status} {UNTRUSTED_NOTICE}"]

@@ -120,6 +120,7 @@ def _add_turn_tools(toolbox: Toolbox, turn_folder: str) -> None:
     if connections := toolbox.agent_config.connections:
         from peer.interfaces.mcp.connection_tools import add_connection_tools
 
+        toolbox.add(turn_tools.withdraw_call)
         add_connection_tools(toolbox, turn_folder, connections)
     repair_forwarded_variables()
     for add_tools in _TOOLS.load_all("turn"):

@@ -131,6 +131,12 @@ def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
         yield f"This is part {part} of {count}."
 
 
+def withdraw_call(peer: Peer, id: str) -> Iterator[str]:
+    """Take back one of your calls that still waits for your owner's approval."""
+    open_turn(peer).withdraw_call(id)
+    yield "Withdrawn. It was not made, and your owner is no longer asked."
+
+
 def share_insight(
     peer: Peer,
     text: str,

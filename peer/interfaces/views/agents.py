@@ -96,9 +96,8 @@ def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterat
         first = members[0]
         subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
         text = f"{subject} no turns: {reason}"
-        item = make_action_item(
-            peer, "paused_agent", first.name, text, _suggest_command(first, "log")
-        )
+        remedy = _suggest_command(first, "show" if first.state == "damaged" else "log")
+        item = make_action_item(peer, "paused_agent", first.name, text, remedy)
         yield replace(item, since=first.last_turn_at or item.since)
 
 

@@ -171,20 +171,19 @@ def request_update(peer: LocalPeer) -> None:
 def withdraw_obsolete_approvals(peer: LocalPeer) -> None:
     """Stop asking the user about content that no longer waits, and ask about its replacement."""
     store = peer.home[ApprovalStore]
-    for approval in store.list_open("user"):
-        if approval.kind not in list_kind_names():
-            continue  # It waits for the return of its extension (FORMAT-190).
-        kind = load_kind(peer, approval.kind)
-        current = {
-            other.id: other
-            for other in kind.list_approvals()
-            if (other.subject, other.state) == (approval.subject, "open")
-        }
-        if approval.id not in current:
+    asked = store.list_open("user")
+    # An approval of any other kind waits for the return of its extension (FORMAT-190).
+    for name in sorted({approval.kind for approval in asked}.intersection(list_kind_names())):
+        kind = load_kind(peer, name)
+        current = {other.id: other for other in kind.list_approvals() if other.state == "open"}
+        for approval in asked:
+            if approval.kind != name or approval.id in current:
+                continue
             with peer.home.transaction():
                 store.delete(id=approval.id, state="open")
                 for other in current.values():
-                    require_approval(peer, other)
+                    if other.subject == approval.subject:
+                        require_approval(peer, other)
                 kind.release(approval)
 
 

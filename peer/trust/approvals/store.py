@@ -39,6 +39,7 @@ class Approval(JsonModel):
             approval has it too.
         sender: The peer that asks. This and the following attributes are not stored.
         agent: The name of the agent that waits for the decision, or "".
+        request: The ID of that agent's request that waits for it, or "".
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
         message_id: The ID of the message with which a steward's mailbox was asked, if any.
@@ -63,6 +64,7 @@ class Approval(JsonModel):
     obstacle: str = ""
     message_id: str | None = None
     signed: str | None = None
+    request: str = ""
 
 
 class ApprovalStore(Store):

@@ -46,7 +46,7 @@ def test_call_is_committed_as_sending_before_it_leaves(till: Till, monkeypatch) 
 
     monkeypatch.setattr(till, "send", send)
     result = till.call()
-    assert seen == [("sending", 1, None, result.id)]
+    assert seen == [("sending", 1, None, till.stored.idempotency_key)]
     assert len(result.id) == 26
     extras = ([{"type": "image"}], [("retry-after", "5")])
     assert result == CallResult("done", "no", result.id, 409, True, False, *extras)
@@ -233,7 +233,8 @@ def test_call_in_doubt_holds_only_calls_to_its_endpoint(till: Till) -> None:
         ({"outcome": "done"}, {"is_approved": True}, True),
         ({"outcome": "done"}, {"state": "denied", "send_count": 0}, True),
         ({"outcome": "done"}, {"state": "withdrawn"}, True),
-        ({"outcome": "failed"}, {"state": "withdrawn", "send_count": 0}, False),
+        ({"outcome": "failed"}, {"state": "withdrawn", "send_count": 0}, True),
+        ({}, {"state": "withdrawn", "send_count": 0, "connection_digest": "other"}, False),
     ],
 )
 def test_finished_part_of_a_batch_keeps_its_call_for_itself(
@@ -365,7 +366,7 @@ def test_sender_reports_the_call_that_its_predecessor_died_on(till: Till) -> Non
 
 
 @pytest.mark.parametrize(
-    ("delay_ms", "is_due"), [(-1, True), (0, True), (1, False), (12_000, False), (12_001, True)]
+    ("delay_ms", "is_due"), [(-1, True), (0, True), (1, False), (30_000, False), (30_001, True)]
 )
 def test_approved_call_is_due_unless_its_sender_is_starting(
     till: Till, delay_ms: int, is_due: bool

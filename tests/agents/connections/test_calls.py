@@ -22,6 +22,7 @@ from peer.agents.connections import calls
 from peer.agents.connections.approvals import CallApprovals, list_moving_agents_with_calls
 from peer.agents.connections.permissions import list_lasting_approvals, matches_pattern
 from peer.agents.connections.secrets import save_secret
+from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
 from peer.agents.definition.config import Connection
 from peer.agents.runner.control import cancel_turn
@@ -31,7 +32,7 @@ from peer.agents.turn import TurnFunction
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.home.agent_facts import list_rights
 from peer.home.storage import state_keys
-from peer.trust.approvals.decisions import decide, list_approvals, list_pending
+from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
 from peer.trust.approvals.store import Approval
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
@@ -252,7 +253,6 @@ def test_unknown_call_is_sent_again_only_by_the_owner(
     shop.faults.append(fault)
     with suppress(Killed):
         shop.team.run()
-    shop.team.api().send("clerk", "Did it work?", kind="question")
     shop.team.run(5, START_TIMEOUT_MS)
     assert shop.calls == [REFUND]
     assert sum(REFUND.data in text for _, text in shop.team.read_inbox()) == 1
@@ -260,7 +260,7 @@ def test_unknown_call_is_sent_again_only_by_the_owner(
     shop.decide(approve=approve)
     shop.team.run(3)
     assert shop.keys == shop.keys[:1] * (1 + approve)
-    assert shop.list_answers() == ["receipt 2 order=1042" if approve else "denied"] * 2
+    assert shop.list_answers() == ["receipt 2 order=1042" if approve else "denied"]
 
 
 def test_kill_during_an_approved_call_needs_a_new_decision(open_shop: OpenShop) -> None:
@@ -500,19 +500,51 @@ def test_function_that_handles_the_answer_itself_may_make_its_next_call(
     assert [call.path for call in shop.calls] == ["/refunds", "/notes"]
 
 
-def test_request_that_meets_the_held_call_of_another_continues_too(open_shop: OpenShop) -> None:
-    """CALL-4."""
+def test_identical_calls_of_two_requests_have_two_approvals(open_shop: OpenShop) -> None:
+    """CALL-10."""
+    shop = open_shop(refund)
+    owner = shop.team[OWNER]
+    second_id = shop.team.api().send("clerk", "Once more.", kind="question").ids[0]
+    shop.team.run(3)
+    first, second = shop.list_pending()
+    assert (first.notes, second.request) == ((), second_id)
+    assert first.request[:8] in second.notes[0]
+    for call in homes.list_calls(shop.team["clerk"]):
+        decide(owner, find_approval(owner, compute_approval_id("clerk", call)), approve=True)
+    shop.team.run(4)
+    assert (shop.calls, len(set(shop.keys)), len(shop.list_answers())) == ([REFUND] * 2, 2, 2)
+
+
+def test_reply_lets_a_turn_replace_the_held_call_which_then_stays_withdrawn(
+    open_shop: OpenShop,
+) -> None:
+    """CALL-11."""
 
     def work(turn: Turn) -> str:
-        turn.call("shop", "POST", "/sync")
-        return refund(turn, (turn.open_questions or turn.messages)[0].text)
+        text = (turn.open_questions or turn.messages)[0].text
+        for held in turn.briefing.held_calls if text == "euros=12" else ():
+            turn.withdraw_call(held.id)
+        try:
+            return refund(turn, text)
+        except CallError as error:
+            return error.state
 
-    shop = open_shop(work, "POST /refunds")
-    shop.team.api().send("clerk", "Handle order 7.", kind="question")
-    shop.team.run(3)
+    shop = open_shop(work)
+    team = shop.team
+    team.run(2)
+    [first] = shop.list_pending()
+    pause_agent(team["clerk"])
+    team.api().reply(first.request, "euros=12")
+    team.run(2)
+    assert [(each.id, len(each.notes)) for each in shop.list_pending()] == [(first.id, 1)]
+    resume_agent(team["clerk"])
+    team.run(4)
+    [second] = shop.list_pending()
+    assert (second.request, second.notes) == (first.request, ())
+    assert second.text.partition("\n")[2] in team.prompts["clerk"][-1]
     shop.decide()
-    shop.team.run(4)
-    assert [call.data for call in shop.calls] == ["", "Handle order 1042.", "Handle order 7."]
+    team.run(3)
+    assert [call.data for call in shop.calls] == ["euros=12"]
 
 
 def test_denying_a_resend_keeps_the_approval_for_good(open_shop: OpenShop) -> None:

@@ -98,7 +98,7 @@ def test_link_to_the_next_page_is_a_path_that_the_agent_can_use(agent: LocalPeer
     }
 
 
-@pytest.mark.parametrize("reply", [b"", b"junk\r\n", build_response("", 504)])
+@pytest.mark.parametrize("reply", [b"", b"junk\r\n"])
 def test_change_without_the_services_reply_is_unknown_and_sent_once(
     agent: LocalPeer, reply: bytes
 ) -> None:

@@ -16,7 +16,6 @@ from peer.agents.connections.calls import open_transport, send_approved_calls
 from peer.agents.replication.send import send_copies
 from peer.agents.runner.lifecycle import begin_turn
 from peer.agents.snapshots import tracking
-from peer.agents.turns.succession import MAY_BE_MADE
 from peer.home.clock import SystemClock
 from peer.interfaces.installation.agents import AddedAgent, finish_move
 from soma_protocol import DAY_MS
@@ -286,7 +285,7 @@ def test_held_call_that_comes_into_doubt_is_asked_about_again(
     [request] = listing.json
     assert request["from"] == ("server" if is_resumed else "kay")
     assert request["id"] != earlier["id"]
-    assert MAY_BE_MADE in request["notes"]
+    assert (earlier["notes"], len(request["notes"])) == ([], 1)
 
 
 def test_muted_sender_stays_muted_after_a_move(shop: Shop) -> None:

@@ -38,6 +38,7 @@ class Till:
         self.office = office
         self.agent = office.agent
         self.sent: list[Call] = []
+        self.keys: list[str] = []
         self.outcomes: list[Reply | BaseException] = []
         self.listing = ToolListing()
         self.on_connect: Callable[[], object] = lambda: None
@@ -59,6 +60,7 @@ class Till:
 
     def send(self, call: Call, idempotency_key: str) -> Reply:
         self.sent.append(call)
+        self.keys.append(idempotency_key)
         outcome = self.outcomes.pop(0) if self.outcomes else Reply(f"#{len(self.sent)}", status=200)
         if isinstance(outcome, BaseException):
             raise outcome

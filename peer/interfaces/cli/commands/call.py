@@ -11,6 +11,7 @@ import click
 from peer.agents.connections.gateway import request_call, request_tools
 from peer.agents.connections.results import CallError, require_connection
 from peer.agents.connections.transport import Call, ToolListing
+from peer.agents.connections.withdrawal import withdraw_call
 from peer.agents.runner.launcher import locate_calling_turn
 from peer.home.text import one_line
 from peer.interfaces.cli.arguments import file_option, resolve_text
@@ -32,17 +33,24 @@ _MAX_ERROR_CHARS = 400
         """peer call shop POST /refunds --data '{"order": 1042}'""",
         """peer call mail read_message --data '{"id": 7}'""",
         "peer call mail",
+        "peer call --withdraw k3vab2c7",
     ],
 )
-@click.argument("connection")
+@click.argument("connection", required=False)
 @click.argument("method", metavar="[METHOD_OR_TOOL]", required=False)
 @click.argument("path", default="")
 @click.option(
     "--data", metavar="TEXT", callback=resolve_text, help="The body, or a tool's arguments as JSON"
 )
 @file_option("data")
+@click.option("--withdraw", metavar="ID", help="Take back a call that is still held")
 def command(
-    invocation: Invocation, connection: str, method: str | None, path: str, data: str | None
+    invocation: Invocation,
+    connection: str | None,
+    method: str | None,
+    path: str,
+    data: str | None,
+    withdraw: str | None,
 ) -> None:
     """In an agent's turn, call one of its connections, and print the reply's body.
 
@@ -51,6 +59,13 @@ def command(
     result as an answer, and a command that exits with that 6 has not failed.
     """
     peer = invocation.open_context()
+    if withdraw is not None and connection is None and data is None:
+        call = withdraw_call(peer, withdraw)
+        row = {"id": call.id, "state": call.state}
+        output.print_committed(invocation, row, lambda: [f"call {call.id[:8]} is withdrawn"])
+        return
+    if withdraw is not None or connection is None:
+        raise UsageError("give either a connection, or only --withdraw ID")
     folder = locate_calling_turn(peer)
     is_http = bool(require_connection(peer, connection).url)
     if method is None and not is_http:
@@ -66,10 +81,10 @@ def command(
         output.print_json(result._asdict() | {"headers": dict(result.headers)})
     elif result.state == "done":
         _print_body(result.text)
-        for name, text in result.headers:  # They may say that the list has further pages.
-            output.print_warning(f"{name}: {text}")
         if result.images:
             output.print_warning("the reply has images, which only --json includes")
+    for name, text in () if invocation.json else result.headers:  # They name pages and delays.
+        output.print_warning(f"{name}: {text}")
     if result.is_replayed and result.state == "done":
         output.print_warning("not sent again; this is the reply to an earlier, identical call")
     if result.state == "done" and result.is_error:

@@ -11,7 +11,7 @@ from typing import Annotated
 from peer.agents.connections.store import CALL
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
-from peer.agents.moving.doubt import end_handover
+from peer.agents.moving.handover import end_handover
 from peer.agents.replication.copies import AgentCopy, view_copy
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.replication.status import find_current_copy

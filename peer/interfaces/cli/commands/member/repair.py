@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import click
 
+from peer.agents.repair import PeerRepair, repair_peer
+from peer.agents.status import suggest_recovery
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage.paths import is_git_url
-from peer.home.text import format_count
+from peer.home.text import Row, format_count
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.membership.repair import RepairResult, repair_home, repair_remote
-from soma_protocol.errors import ShareError, UsageError
+from peer.membership.repair import repair_remote
+from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 
 _RESTORED = "the git remote was restored; peers add any missing files at their next tick"
 
@@ -21,7 +23,7 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 @group.command(
     "repair",
     short_help="Recover a peer whose home was damaged or restored.",
-    examples=["peer member repair --as core", "peer member repair --remote"],
+    examples=["peer member repair", "peer member repair --remote"],
 )
 @click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")
 def command(invocation: Invocation, remote: bool) -> None:
@@ -30,6 +32,9 @@ def command(invocation: Invocation, remote: bool) -> None:
     Always run this after restoring a backup, because a peer cannot always detect that. Unconfirmed
     messages are sent again, items that other peers still have are received again, and nothing is
     processed twice. A damaged database is kept, and its readable rows are recovered.
+
+    The machine's agents are repaired too. Their changing calls for earlier work then need your
+    approval, because they may already have been made.
 
     If the shared folder is a git remote, a ref that was deleted or made unusable is restored too.
     """
@@ -40,17 +45,21 @@ def command(invocation: Invocation, remote: bool) -> None:
         output.print_committed(invocation, {"remote_restored": is_restored}, lambda: [summary])
         return
     folder, identity = invocation.identity()
-    result = repair_home(folder, identity, SystemClock(), SystemEntropy())
-    value = {
-        "peer": identity.name,
-        "epoch": result.epoch,
-        "requeued": result.requeued,
-        "salvaged": result.salvaged,
-        "archived_database": result.archived_database,
-    }
+    repairs = repair_peer(folder, identity, SystemClock(), SystemEntropy())
+    value = _describe_repair(repairs[0]) | {"agents": list(map(_describe_repair, repairs[1:]))}
     if is_git_url(identity.share):
         value["remote_restored"] = _try_repairing_remote(invocation)
-    output.print_committed(invocation, value, lambda: _format_repair(result, identity.name))
+    output.print_committed(invocation, value, lambda: _format_repairs(repairs))
+    if names := [repair.name for repair in repairs if not repair.is_complete]:
+        raise HumanNeededError(
+            f"{', '.join(names)} cannot take turns, because the definition or identity is lost",
+            suggest_recovery(names[0]),
+        )
+
+
+def _describe_repair(repair: PeerRepair) -> Row:
+    fields = ("epoch", "requeued", "salvaged", "archived_database")
+    return {"peer": repair.name} | {name: getattr(repair.result, name, None) for name in fields}
 
 
 def _try_repairing_remote(invocation: Invocation) -> bool:
@@ -66,15 +75,20 @@ def _try_repairing_remote(invocation: Invocation) -> bool:
     return is_restored
 
 
-def _format_repair(result: RepairResult, name: str) -> Iterator[str]:
-    """Yield the new epoch and the amount of data that was recovered."""
-    yield (
-        f"{output.bold(name)} was repaired; its database has the new ID "
-        f"{result.epoch[: output.ID_CHARS]}"
-    )
-    if result.salvaged is not None:
-        yield f"  {format_count(result.salvaged, 'row')} recovered from the damaged database"
-    if result.archived_database is not None:
-        yield f"  the damaged database is kept as {output.sanitize_line(result.archived_database)}"
-    yield f"  {format_count(result.requeued, 'message')} queued again"
-    yield f"next: peer tick --as {name}"
+def _format_repairs(repairs: Sequence[PeerRepair]) -> Iterator[str]:
+    """Yield each peer's new epoch and the amount of data that was recovered."""
+    for repair in repairs:
+        if (result := repair.result) is None:
+            continue
+        yield (
+            f"{output.bold(repair.name)} was repaired; its database has the new ID "
+            f"{result.epoch[: output.ID_CHARS]}"
+        )
+        if result.salvaged is not None:
+            yield f"  {format_count(result.salvaged, 'row')} recovered from the damaged database"
+        if (path := result.archived_database) is not None:
+            yield f"  the damaged database is kept as {output.sanitize_line(path)}"
+        yield f"  {format_count(result.requeued, 'message')} queued again"
+        if repair.is_agent:
+            yield "  its changing calls for earlier work now need your approval"
+    yield f"next: peer tick --as {repairs[0].name}"

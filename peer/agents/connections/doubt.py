@@ -1,0 +1,138 @@
+"""Find the changing calls that an agent may have made without knowing it (CALL-7).
+
+Such a call is *in doubt*: `allow` does not cover it, so the owner is asked. `explain_doubt` checks
+four situations in this order.
+
+| Situation                                          | Calls in doubt                            |
+|----------------------------------------------------|-------------------------------------------|
+| Records may be lost; see `begin_doubt`             | All for earlier input, and those of each  |
+|                                                    | routine's first run that makes any        |
+| An earlier attempt made calls that are not matched | Those to the same connection              |
+| Another input of the request made calls            | Identical ones                            |
+| A timed routine's run failed after changing calls  | Those to the same endpoint, until a run   |
+|                                                    | has succeeded or waits                    |
+
+A call whose outcome is unknown never counts as matched for its own endpoint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peer.agents.connections.states import store_call
+from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
+from peer.agents.connections.transport import Call
+from peer.agents.routines.store import NEXT_RUN, RoutineStore, StoredRoutine
+from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.turns.succession import find_origin_ms
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home, state_keys
+from peer.home.text import format_timestamp
+from peer.trust.governance.authorization import get_authorization
+
+_REWORDED = "it could repeat an earlier call of this request in other words"
+_REPEATED = "an identical call was already made for this request"
+_AFTER_FAILURE = "an earlier run of this routine made such a call, and then failed"
+
+
+def explain_doubt(
+    agent: LocalPeer, call: Call, turn: TurnRecord, is_known: Callable[[StoredCall], bool]
+) -> str:
+    """Return why a turn's new call is in doubt, or "". Requires the transaction that stores it.
+
+    Args:
+        agent: The agent.
+        call: The call.
+        turn: The running turn.
+        is_known: Tells whether the present attempt knows of one of its journal's calls.
+    """
+    store = agent.home[CallStore]
+    routine, subject = _find_run(agent, turn.journal_id)
+    if may_be_begun(agent, turn.journal_id):
+        if routine.doubted_run == NEXT_RUN:
+            agent.home[RoutineStore].update(routine.name, doubted_run=subject)
+        return _describe_loss(agent.home.state.get(state_keys.DOUBT_UNTIL))
+    for earlier in store.list_in_journal(turn.journal_id):
+        has_effect = earlier.send_count or earlier.state in OPEN_STATES
+        is_unmatched = earlier.connection == call.connection and not is_known(earlier)
+        if (has_effect and is_unmatched) or (earlier.is_in_doubt and _is_alike(earlier, call)):
+            return _REWORDED
+    for earlier in store.list_of_other_inputs(turn.request_id, turn.journal_id):
+        if earlier.send_count and earlier.call == call:
+            return _REPEATED
+        if earlier.send_count and earlier.state in OPEN_STATES and _is_alike(earlier, call):
+            return _REWORDED
+    failed = store.list_of_failed_runs(subject) if routine.is_timed else []
+    return _AFTER_FAILURE if any(_is_alike(earlier, call) for earlier in failed) else ""
+
+
+def _is_alike(earlier: StoredCall, call: Call) -> bool:
+    """Return whether two calls have the same connection, and method and path or tool."""
+    endpoints = {
+        (each.connection, each.method, each.path.partition("?")[0]) for each in (earlier.call, call)
+    }
+    return len(endpoints) == 1
+
+
+def _find_run(agent: LocalPeer, journal_id: int) -> tuple[StoredRoutine, str]:
+    """Return the routine and the subject of the run that a journal serves, or empty ones."""
+    for cause in agent.home[TurnStore].list_inputs(journal_id):
+        if cause.routine and (routine := agent.home[RoutineStore].find(cause.routine)):
+            return routine, cause.subject
+    return StoredRoutine(""), ""
+
+
+def may_be_begun(agent: LocalPeer, journal_id: int) -> bool:
+    """Return whether the agent may have done a journal's work, and lost the record of it."""
+    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+    if not until_ms:
+        return False
+    routine, subject = _find_run(agent, journal_id)
+    if subject and routine.doubted_run in (NEXT_RUN, subject):
+        return True
+    inputs = agent.home[TurnStore].list_inputs(journal_id)
+    return any(find_origin_ms(agent, cause) <= until_ms for cause in inputs)
+
+
+def _describe_loss(until_ms: int) -> str:
+    # With the time, each loss gives an approval a new ID, to which no earlier decision applies.
+    return (
+        "the agent may have made this call already, before it was restored, repaired or moved"
+        f" ({format_timestamp(until_ms)})"
+    )
+
+
+def begin_doubt(home: Home, until_ms: int) -> None:
+    """Record that an agent's database may lack what it did up to a time. Requires a transaction.
+
+    That is so after a restore or a repair, and whenever another machine may have run the agent.
+    Every open call then needs a new decision.
+
+    Args:
+        home: The agent's database.
+        until_ms: The wall-clock time.
+    """
+    home.state.put(state_keys.DOUBT_UNTIL, until_ms)
+    # The clock that dated the inputs may have been ahead.
+    home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", until_ms)
+    home[RoutineStore].doubt_next_runs()
+    store = home[CallStore]
+    store.revoke_unused_approvals()
+    for call in store.list_open():
+        doubted = call._replace(reason=_describe_loss(until_ms), is_announced=False, sent_at=0)
+        if call.state in ("approved", "unknown"):
+            doubted = doubted._replace(state="unknown", send_count=call.send_count + 1)
+            doubted = doubted._replace(changed_at=until_ms)
+        store_call(home, doubted)
+    for cause in home[TurnStore].list_causes("awaited"):
+        if cause.kind == CALL and store.find(cause.subject) is None:
+            home[TurnStore].save_cause(cause._replace(state="arrived"))
+
+
+def doubt_until_admission(agent: LocalPeer) -> None:
+    """Doubt a moved agent's work up to its admission, since its earlier key was valid so long."""
+    state = agent.home.state
+    if roster := get_authorization(agent).roster:
+        admitted_at = min(roster.at, agent.clock.wall_ms())
+        begin_doubt(agent.home, max(state.get(state_keys.DOUBT_UNTIL), admitted_at))
+        state.delete(state_keys.DOUBT_AWAITS_ADMISSION)
