@@ -322,7 +322,7 @@ def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]
             created_files += [] if definition.original else [DEFINITION_FILE]
         if plan.is_admitted:
             with closing(open_home_in(plan.folder)) as database:
-                _store_config(host, database, plan.definition)
+                _store_config(host, database, plan.config, plan.definition.content)
         else:
             claim_shared_folder(host, plan.name)
             join_agent(host, plan.name, lambda database: _store_new_agent(host, database, plan))
@@ -461,7 +461,7 @@ def _store_new_agent(host: LocalPeer, database: Home, plan: AgentPlan) -> None:
                 database.state.put(state_keys.PREDECESSOR_REMOVED_AT, int(removed_at))
             else:
                 database.state.put(state_keys.DOUBT_UNTIL, host.clock.wall_ms())
-    _store_config(host, database, plan.definition)
+    _store_config(host, database, plan.config, plan.definition.content)
 
 
 @contextmanager
@@ -490,17 +490,16 @@ def restore_definition(host: LocalPeer, database: Home) -> None:
         config = decode_agent_config(data)
     except (OSError, ValueError, TypeError, KeyError):
         return
-    _store_config(host, database, Definition(config, content, content, [], False))
+    _store_config(host, database, config, content)
 
 
-def _store_config(host: LocalPeer, database: Home, definition: Definition) -> None:
+def _store_config(host: LocalPeer, database: Home, config: AgentConfig, content: bytes) -> None:
     """Store a configuration, and reset the state that depended on the earlier one."""
-    config = definition.config
     state = database.state
     with keep_spare_definition(database), database.transaction():
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
-        state.put(state_keys.AGENT_DEFINITION, definition.content)
+        state.put(state_keys.AGENT_DEFINITION, content)
         for name in state.list_suffixes(state_keys.CONNECTION_PROBLEM):
             state.delete(state_keys.CONNECTION_PROBLEM[name])  # The next use reports it again.
         database[TurnStore].set_review_due(is_due=True)

@@ -6,6 +6,7 @@ before its repair, which may end a pause.
 
 from __future__ import annotations
 
+import json
 import os
 from contextlib import closing, suppress
 from functools import partial
@@ -86,11 +87,12 @@ def _doubt_past_work(clock: Clock, home: Home) -> None:
         home.db.write(
             "INSERT OR IGNORE INTO turn (id, journal_id, started_at, ended_at, depth, causes,"
             " after_row_id, is_continuation, outcome, is_postponed, error)"
-            " SELECT id, id, ?1, ?1, 1, '[]', 0, 0, 'failed', 1, 'its record was lost' FROM"
+            " SELECT id, id, ?1, ?1, 1, ?2, 0, 0, 'failed', 1, 'its record was lost' FROM"
             " (SELECT max(id) AS id FROM (SELECT turn_id AS id FROM call UNION"
             " SELECT last_turn_id FROM journal_entry UNION SELECT journal_id FROM turn_cause))"
             " WHERE id > (SELECT coalesce(max(id), 0) FROM turn)",
             clock.wall_ms(),
+            json.dumps([{"kind": "lost", "id": "", "text": "unknown"}]),
         )
 
 

@@ -234,7 +234,11 @@ def test_call_in_doubt_holds_only_calls_to_its_endpoint(till: Till) -> None:
         ({"outcome": "done"}, {"state": "denied", "send_count": 0}, True),
         ({"outcome": "done"}, {"state": "withdrawn"}, True),
         ({"outcome": "failed"}, {"state": "withdrawn", "send_count": 0}, True),
-        ({}, {"state": "withdrawn", "send_count": 0, "connection_digest": "other"}, False),
+        (
+            {"outcome": "failed"},
+            {"state": "withdrawn", "send_count": 0, "connection_digest": "other"},
+            False,
+        ),
     ],
 )
 def test_finished_part_of_a_batch_keeps_its_call_for_itself(

@@ -509,7 +509,7 @@ def test_identical_calls_of_two_requests_have_two_approvals(open_shop: OpenShop)
     first, second = shop.list_pending()
     assert (first.notes, second.request) == ((), second_id)
     assert first.request[:8] in second.notes[0]
-    for call in homes.list_calls(shop.team["clerk"]):
+    for call in homes.list_open_calls(shop.team["clerk"]):
         decide(owner, find_approval(owner, compute_approval_id("clerk", call)), approve=True)
     shop.team.run(4)
     assert (shop.calls, len(set(shop.keys)), len(shop.list_answers())) == ([REFUND] * 2, 2, 2)
