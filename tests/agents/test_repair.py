@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.moves import DEFINITION, take_turns
 from tests.support.servers.raw_http import Request, build_response, serve_http
@@ -101,8 +102,8 @@ def test_turn_gets_no_result_of_one_whose_record_is_lost(setup: Setup) -> None:
     """CALL-12."""
     laptop, requests = setup
     take_turns(laptop, refund)
-    with laptop.open("books") as agent, agent.home.transaction():
-        agent.home.db.write("DELETE FROM turn")
+    with laptop.open("books") as agent:
+        homes.lose_rows(agent, "turn")
     laptop("member", "repair")
     ask(laptop)
     take_turns(laptop, refund)

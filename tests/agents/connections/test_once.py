@@ -11,7 +11,6 @@ from peer import Call, NotFoundError, UsageError
 from peer.agents.connections import states
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.calls import Attempt, send_approved_calls
-from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.permissions import hash_connection
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply
 from peer.agents.connections.withdrawal import withdraw_call
@@ -65,8 +64,7 @@ def set_aside(till: Till) -> None:
 
 
 def lose_records(till: Till) -> None:
-    with till.agent.home.transaction():
-        begin_doubt(till.agent.home, till.office.clock.wall_ms())
+    homes.lose_records(till.agent, till.office.clock.wall_ms())
 
 
 def send_due(till: Till, step_ms: int) -> None:
@@ -79,8 +77,7 @@ def test_key_differs_by_input_call_and_number_and_by_nothing_else(till: Till) ->
     """CALL-9."""
     calls = (REFUND, REFUND, OTHER_REFUND)
     ids = [till.call(call).id for call in calls]
-    with till.agent.home.transaction():
-        till.agent.home.db.write("DELETE FROM call")
+    homes.lose_rows(till.agent, "call")
     till.repeat_turn()
     assert not {till.call(call).id for call in reversed(calls)} & set(ids)
     serve(till)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.journal.store import JournalEntry, JournalStore
 from peer.agents.replication.rows import TABLES, RowStore
@@ -287,6 +288,20 @@ def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
     home = _get_home(owner)
     with home.db.atomic():
         home[TurnStore].update_turn(turn_id, **columns)
+
+
+def lose_rows(owner: HomeOwner, table: str) -> None:
+    """Empty a table, as damage or a restore can."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.db.write(f"DELETE FROM {table}")
+
+
+def lose_records(owner: HomeOwner, now_ms: int) -> None:
+    """Put an agent's work into doubt, as a repair does."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        begin_doubt(home, now_ms)
 
 
 def find_cause(owner: HomeOwner, kind: str, subject: str) -> Cause | None:
