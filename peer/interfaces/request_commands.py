@@ -12,7 +12,7 @@ from datetime import datetime
 from click import unstyle
 
 from peer.agents.replication.receive import refresh_copies
-from peer.agents.requests.board import RequestSummary, find_request, load_board
+from peer.agents.requests.board import RequestSummary, find_holder, find_request, load_board
 from peer.agents.requests.records import list_own_agents
 from peer.home.local_peer import LocalPeer
 from peer.home.sanitize import sanitize_text
@@ -76,6 +76,8 @@ def find_joinable_request(host: LocalPeer, prefix: str) -> RequestSummary:
     if request.sender not in ("", host.name, *list_own_machines(host)):
         remedy = f"reply to {request.parent[:ID_CHARS]}" if request.parent else "write to its agent"
         raise UsageError(f"only {request.sender} can add to {name}", remedy)
+    if request.agent not in list_own_agents(host) or find_holder(host, request.id):
+        raise UsageError(f"none of your agents has {name}", "cancel it, and send a new one")
     return request
 
 

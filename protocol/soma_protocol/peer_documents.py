@@ -279,8 +279,9 @@ class AgentStatus:
         task: The id of its newest open task.
         last_turn_at: The start of its latest turn.
         daily_cost: The cost of its last 24 hours.
-        open_requests: The number of its requests that are neither done nor cancelled.
-        failed_requests: The number of those that were set aside, or stopped as a loop.
+        open_requests: The number of its requests that are neither done nor cancelled. This includes
+            those that it has started, as long as they are unassigned.
+        failed_requests: The number of those that have failed.
         waiting_messages: The number of messages that wait for a turn.
         open_questions: The number of questions to it that it has not settled.
         stalled_routines: The routines that cannot run, each with the reason.

@@ -43,5 +43,7 @@ def test_answers_appear_in_the_dashboard_without_a_reload(tmp_path) -> None:
         browser.check_layout("request")
         browser.visit("/")
         assert "Tracks competitors" in browser.read("#agents")
-        assert "Birch" in browser.read("#requests")
         browser.check_layout("team")
+        browser.visit("/requests?view=finished")
+        assert "Birch" in browser.read("#requests")
+        browser.check_layout("requests")

@@ -8,9 +8,10 @@ a message has started or joined is only named, so the cost of a tree is that of 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
+from datetime import datetime
 
-from peer.agents.requests.board import find_request
+from peer.agents.requests.board import RequestSummary, find_request
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import Mail, TeamRecords, Work
 from peer.agents.requests.store import RequestStore
@@ -31,7 +32,7 @@ MAX_DEPTH = 24  # Messages that have led to each other.
 _STATE_ORDER = ("running", "failed", "queued", "waiting", "done", "cancelled")
 _UNSENT_STATES = {
     "held": ("waiting", "held for approval"),
-    "dropped": ("failed", "refused"),
+    "dropped": ("failed", "not sent"),
     "expired": ("failed", "not delivered in time"),
 }
 
@@ -53,11 +54,26 @@ def trace_request(host: LocalPeer, id: str) -> RequestTrace | None:
         tracer = _Tracer(records)
         request_id = tracer.find_request_id(id)
         trace = tracer.build_trace(request_id) if request_id else None
-    with suppress(NotFoundError):
-        if trace:  # The board also knows the orders and replies that are newer than a copy.
-            state = find_request(host, trace.id).state
-            return replace(trace, state=state, root=replace(trace.root, state=state))
-    return trace
+    try:  # The board also knows assignments, and the orders and replies that are newer than a copy.
+        request = find_request(host, trace.id if trace else id)
+    except NotFoundError:
+        return trace
+    trace = trace or _describe_unassigned(request)
+    return replace(trace, state=request.state, root=replace(trace.root, state=request.state))
+
+
+def _describe_unassigned(request: RequestSummary) -> RequestTrace:
+    """Return the trace of a request that is on the board, although no agent has it."""
+    root = Span(
+        kind="message",
+        id=request.id,
+        actor=request.sender,
+        to=request.agent,
+        title=f"{request.sender} → {request.agent}",
+        text=request.title,
+        start_ms=int(datetime.fromisoformat(request.created_at).timestamp() * 1000),
+    )
+    return RequestTrace(request.id, request.state, request.parent, (), 0, 0, 0.0, 0, True, root)
 
 
 class _Tracer:

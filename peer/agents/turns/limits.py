@@ -13,7 +13,7 @@ from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.home.agent_facts import is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
+from peer.home.storage import state_keys, statistics
 from peer.home.storage.usage import UsageStore
 from peer.home.text import format_usd, one_line
 from peer.trust.governance.authorization import get_authorization
@@ -190,6 +190,8 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         for cause in store.list_causes(*UNFINISHED_INPUT_STATES)
         if cause.kind in ("message", "alert")
     ]
+    failed_ids = {cause.request_id for cause in store.list_causes("failed", "held")}
+    unassigned_count, failed_count = statistics.count_unassigned(peer.home.db, peer.address)
     return AgentStatus(
         role=config.role,
         state="paused" if reason else state,
@@ -199,8 +201,8 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         last_turn_at=None if turn is None else turn.started_at,
         last_turn_cost=0 if turn is None else turn.micro_usd,
         daily_cost=compute_daily_cost(peer),
-        open_requests=store.count_open_requests(),
-        failed_requests=len({cause.request_id for cause in store.list_causes("failed", "held")}),
+        open_requests=store.count_open_requests() + unassigned_count,
+        failed_requests=len(failed_ids) + failed_count,
         waiting_messages=sum(not cause.is_served and cause.turn_id != running_id for cause in mail),
         open_questions=store.count_open_questions() if mail else 0,
         exports_insights=config.exports_insights,

@@ -52,6 +52,16 @@ def has_assignment(db: Database, request_id: str) -> bool:
     return db.read_one("SELECT 1 FROM assignment WHERE id = ?", request_id) is not None
 
 
+def count_unassigned(db: Database, requester: str) -> tuple[int, int]:
+    """Count the open or failed requests of an address that nobody has, and the failed ones."""
+    [(count, failed_count)] = db.read_cached(
+        "SELECT count(*), total(state = 'failed') FROM assignment"
+        " WHERE state NOT IN ('done', 'cancelled') AND requester = ? AND assignee = ''",
+        requester,
+    )
+    return int(count), int(failed_count)
+
+
 def has_unsettled_assignment(db: Database) -> bool:
     """Return whether any assignment is open or has failed."""
     sql = "SELECT 1 FROM assignment WHERE state NOT IN ('done', 'cancelled') LIMIT 1"

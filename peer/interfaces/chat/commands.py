@@ -204,7 +204,7 @@ def _describe_agent(agent: AgentSummary) -> str:
     lines = [f"{agent.name} on {agent.machine}: {agent.state}"]
     if agent.reason:
         lines.append(one_line(agent.reason, _MAX_STATUS_LINE_CHARS))
-    if counts := format_request_counts([agent]):
+    if counts := format_request_counts(agent):
         lines.append(f"/requests: {counts}")
     if agent.daily_cost:
         lines.append(f"{format_usd(agent.daily_cost)} in 24 hours")

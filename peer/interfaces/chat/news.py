@@ -128,7 +128,7 @@ def _describe_item(peer: LocalPeer, item: ActionItem) -> Notification:
     entry = build_item_notification(item)._replace(is_urgent=kind in _URGENT_KINDS)
     if item.kind in _AGENT_KINDS:
         machine = find_machine(peer, item.subject)
-    elif item.kind in ("escalation", "message"):
+    elif item.kind in ("escalation", "message", "unserved_request"):
         machine = find_machine(peer, item.sender)
     else:
         machine = peer.address

@@ -116,7 +116,7 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield format_fact("", status.last_tick_error)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
-    if counts := format_request_counts(status.agents):
+    if counts := format_request_counts(status):
         yield format_fact("requests", f"{counts}: `peer request list`")
     for index, line in enumerate(_format_missing_copies(status.agents)):
         yield format_fact("" if index else "copies", line)
@@ -185,10 +185,9 @@ def _format_message_counts(status: Status) -> str:
     return f"{unread}, {outgoing}"
 
 
-def format_request_counts(agents: Sequence[AgentSummary]) -> str:
-    """Format the numbers of some agents' open and failed requests, or return "" if none is open."""
-    count = sum(agent.open_requests for agent in agents)
-    failed_count = sum(agent.failed_requests for agent in agents)
+def format_request_counts(subject: AgentSummary | Status) -> str:
+    """Format the numbers of open and failed requests, or return "" if there are none."""
+    count, failed_count = subject.open_requests, subject.failed_requests
     if failed_count:
         others = f", {count - failed_count} more open" if count > failed_count else ""
         return f"{failed_count} failed{others}"
@@ -220,7 +219,7 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: i
             agent.state,
             format_minute(agent.last_turn_at or "never"),
             format_usd(agent.last_turn_cost) if agent.last_turn_at else "",
-            agent.reason or format_request_counts([agent]),
+            agent.reason or format_request_counts(agent),
         )
         for agent in shown
     ]

@@ -32,6 +32,7 @@ from peer.home.shared_folder import call_with_timeout
 from peer.home.storage import state_keys
 from peer.home.storage.paths import diagnose_unwritable_disk
 from peer.home.storage.problems import OUTAGE_REMEDY, Problem
+from peer.home.storage.statistics import has_unsettled_assignment
 from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.approvals import list_approval_items
 from peer.interfaces.views.hooks import (
@@ -179,6 +180,10 @@ def _list_stopped_sync(peer: LocalPeer) -> Iterator[ActionItem]:
 
 
 def _list_agent_items(peer: LocalPeer, *, offline: bool) -> Iterator[ActionItem]:
+    if has_unsettled_assignment(peer.home.db):
+        from peer.interfaces.views.agents import list_unserved_items
+
+        yield from list_unserved_items(peer)
     if has_agents(peer):
         from peer.agents.status import list_agents
         from peer.interfaces.views.agents import list_agent_items

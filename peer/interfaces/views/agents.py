@@ -10,11 +10,16 @@ from peer.agents.replication.status import find_current_copy
 from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.workspace.omissions import list_omissions
+from peer.bus.mail.assignments import Assignment, AssignmentStore
 from peer.home.action_item import ActionItem
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_count, one_line
+from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.models import make_action_item
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.members import has_left
+from peer.trust.policy import list_own_machines
 from soma_protocol.records import replace
 
 _MAX_NAMES_CHARS = 400
@@ -28,7 +33,7 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
         items = list(_list_move_items(peer, agent))
         if agent.failed_requests:
             text = f"{name} has {format_count(agent.failed_requests, 'failed request')}"
-            remedy = f"see why with `peer request list {name}`, or with /requests in a chat"
+            remedy = "see why with `peer request list`, or with /requests in a chat"
             items.append(make_action_item(peer, "failed_request", name, text, remedy))
         if agent.stalled_routines:
             text = f"{name} cannot run its routine {agent.stalled_routines}"
@@ -54,6 +59,32 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             items.append(make_action_item(peer, "stale_copy", name, text, remedy, severity="warn"))
         items += _list_file_items(peer, agent)
         yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
+
+
+def list_unserved_requests(peer: LocalPeer) -> list[Assignment]:
+    """Return the user's open or failed requests that no agent has, and that none counts."""
+    if is_agent_home(peer.home):
+        return []
+    machines = {peer.address, *map(peer.full_address, list_own_machines(peer))}
+    get_host = get_authorization(peer).get_host
+    return [
+        each
+        for each in peer.home[AssignmentStore].list_unsettled()
+        if each.requester in machines
+        if not get_host(peer.short_name(each.assignee)) or has_left(peer, each.assignee)
+    ]
+
+
+def list_unserved_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield an item for each of those requests that has failed."""
+    for each in list_unserved_requests(peer):
+        if each.state == "failed":
+            short_id = each.id[:8]
+            text = f"request {short_id} has failed: {each.reason}"
+            remedy = f"run `peer request retry {short_id}` or `peer request cancel {short_id}`"
+            item = make_action_item(peer, "unserved_request", short_id, text, remedy)
+            since = format_timestamp(each.updated_at)
+            yield replace(item, since=since, sender=peer.short_name(each.requester))
 
 
 def _list_omission_items(peer: LocalPeer) -> Iterator[ActionItem]:

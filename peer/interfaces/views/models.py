@@ -85,6 +85,8 @@ class Status(JsonModel):
         stewards: The other members that are stewards' machines, whose liveness is not tracked.
         invited: The names with an invitation that can still be used.
         agents: The user's agents on all machines, as in `peer agent list`.
+        open_requests: The number of the user's requests that are neither done nor cancelled.
+        failed_requests: The number of those that have failed.
         awaiting_approval: The number of open requests for approval.
         steward_summary: Informational lines about unconfirmed halts and escalation digests.
         action_items: The problems, questions and requests to show to the user.
@@ -122,6 +124,8 @@ class Status(JsonModel):
     stewards: tuple[str, ...]
     invited: tuple[str, ...]
     agents: tuple[AgentSummary, ...]
+    open_requests: int
+    failed_requests: int
     awaiting_approval: int
     steward_summary: tuple[str, ...]
     action_items: tuple[ActionItem, ...]

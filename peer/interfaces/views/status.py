@@ -6,6 +6,7 @@ They are built from the home, apart from brief checks of the shared folder.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.bus.health import liveness
@@ -52,6 +53,7 @@ def build_status(peer: LocalPeer) -> Status:
     outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
     neighbours = _list_neighbour_rows(peer, outage)
+    agents = tuple(_list_agents(peer))
     details: Row = {}
     for hooks in list_hooks(ViewHooks):
         details |= hooks.describe_status(peer)
@@ -86,12 +88,25 @@ def build_status(peer: LocalPeer) -> Status:
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
         stewards=auth.mailboxes,
         invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
-        agents=tuple(_list_agents(peer)),
+        agents=agents,
+        **_count_requests(peer, agents),
         awaiting_approval=sum(item.kind == "approval" for item in action_items),
         steward_summary=tuple(_describe_unconfirmed_halts(peer)),
         action_items=tuple(action_items),
         details=details,
     )
+
+
+def _count_requests(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Row:
+    states: list[str] = []
+    if statistics.has_unsettled_assignment(peer.home.db):
+        from peer.interfaces.views.agents import list_unserved_requests
+
+        states += (each.state for each in list_unserved_requests(peer))
+    return {
+        "open_requests": sum(agent.open_requests for agent in agents) + len(states),
+        "failed_requests": sum(agent.failed_requests for agent in agents) + states.count("failed"),
+    }
 
 
 def _get_last_tick_ms(peer: LocalPeer) -> int | None:

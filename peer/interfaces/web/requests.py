@@ -15,12 +15,12 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.request_commands import find_joinable_request
 from peer.interfaces.views.requests import group_by_goal, load_goal_texts, nest_requests
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Form, Page, PageRequest
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.page import ALL
 
@@ -107,15 +107,16 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
     }
     approvals = [each for each in list_pending(peer.local) if each.id in awaited_ids]
     root = trace.root
-    agent = root.to or root.actor
-    is_owners = not root.to or root.actor in (peer.name, *list_own_machines(peer.local))
+    reply_to = ""
+    with suppress(NotFoundError, UsageError):
+        reply_to = find_joinable_request(peer.local, trace.id).agent
     reply = _find_last_reply(root, agents)
     with closing(TeamRecords(peer.local)) as records:
         mail = records.find_mail(reply.id, reply.actor) if reply else None
     values = {
         "trace": trace,
         "summary": next((each for each in board.requests if each.id == trace.id), None),
-        "reply_to": agent if is_owners and agent in agents and trace.state != "cancelled" else "",
+        "reply_to": reply_to,
         "agents": agents,
         "machines": {name: get_authorization(peer.local).get_host(name) for name in agents},
         "reply": reply,

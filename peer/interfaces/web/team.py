@@ -18,10 +18,10 @@ from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
+from peer.interfaces.web.changes import describe_changes
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
 from peer.interfaces.web.requests import describe_open_requests
-from peer.interfaces.web.changes import describe_changes
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
@@ -33,7 +33,8 @@ MAX_REQUESTS = 6
 MAX_WARNINGS = 5
 _ITEM_LINKS = {
     "agent_message": ("/messages/{}", "Read"),
-    "failed_request": ("/requests?agent={}", "Review"),
+    "failed_request": ("/requests", "Review"),
+    "unserved_request": ("/requests/{}", "Review"),
 }
 
 

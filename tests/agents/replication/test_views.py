@@ -112,7 +112,8 @@ def test_trace_marks_a_copy_that_is_behind_or_malformed(shop: Shop) -> None:
         homes.change_turn(home, 1, causes="[1]", changes="[]")
     assert summarize() == (0, False)
     web = WebClient(shop.laptop).log_in()
-    for path in ("/", "/requests", f"/requests/{asked}", "/agents/clerk"):
+    assert 'class="gap"' in web.get("/")
+    for path in ("/requests?view=finished", f"/requests/{asked}", "/agents/clerk"):
         assert QUESTION in web.get(path)
 
 

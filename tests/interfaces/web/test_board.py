@@ -60,7 +60,7 @@ def test_failed_request_needs_the_user_until_it_is_retried_or_cancelled(
     [agent] = laptop("status", "--json").json["agents"]
     assert (agent["open_requests"], agent["failed_requests"]) == (1, 1)
     web = WebClient(laptop).log_in()
-    assert 'href="/requests?agent=clerk"' in web.get("/")
+    assert 'primary" href="/requests"' in web.get("/")
     assert f'href="/requests/{request_id}"' in web.get("/")
     for path in ("/requests", "/requests?view=goals", f"/requests/{request_id}"):
         page = web.get(path)
@@ -137,3 +137,26 @@ def test_page_of_a_request_has_only_its_own_approval(laptop: Machine) -> None:
     for request in (first, second):
         ids = re.findall(r"/approvals/(\w+)/approve", web.get(f"/requests/{request['id']}"))
         assert ids == [wait["id"] for wait in request["waiting_for"]]
+
+
+def test_request_that_no_agent_has_is_counted_and_has_a_page(laptop: Machine) -> None:
+    """WEB-15."""
+    ask = ("send", "clerk", "Pay.", "--kind", "question", "--json")
+    [first_id] = laptop(*ask).json["ids"]
+    [second_id] = laptop(*ask, "--after", first_id).json["ids"]
+    laptop("tick")
+    assert laptop("status", "--json").json["open_requests"] == 2
+    web = WebClient(laptop).log_in()
+    page = web.get(f"/requests/{second_id}")
+    assert ("/run/request/cancel" in page, 'name="re"' in page) == (True, False)
+    laptop("request", "cancel", first_id)
+    laptop("tick", "--all")
+    laptop("inbox", "--mark-read")
+    status = laptop("status", "--json").json
+    assert (status["open_requests"], status["failed_requests"]) == (1, 1)
+    assert [item["kind"] for item in status["action_items"]] == ["unserved_request"]
+    assert f'primary" href="/requests/{second_id[:8]}"' in web.get("/")
+    assert "/run/request/retry" in web.get(f"/requests/{second_id[:8]}")
+    laptop("squad", "add", "crew", "clerk")
+    [offer_id] = laptop("send", "crew", *ask[2:], "--open").json["ids"]
+    assert "/run/request/cancel" in web.get(f"/requests/{offer_id}")

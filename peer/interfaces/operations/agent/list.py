@@ -54,5 +54,5 @@ def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:
     for agent in agents:
         if agent.reason:
             yield f"{agent.name}: {output.sanitize_line(agent.reason)}"
-        if counts := format_request_counts([agent]):
+        if counts := format_request_counts(agent):
             yield f"{agent.name}: {counts}; see `peer request list {agent.name}`"

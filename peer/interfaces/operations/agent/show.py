@@ -118,7 +118,7 @@ def _format_routine(routine: RoutineStatus, zone: str) -> Iterator[str]:
 def _format_requests(agent: AgentSummary, requests: Sequence[RequestSummary]) -> Iterator[str]:
     counts = Counter(request.state for request in requests)
     text = ", ".join(f"{count} {state}" for state, count in sorted(counts.items()))
-    if text := text or format_request_counts([agent]):
+    if text := text or format_request_counts(agent):
         yield f"  requests: {text}; see `peer request list {agent.name}`"
 
 
