@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.agents.runner.lifecycle import begin_turn
+from peer.agents.runner.lifecycle import begin_turn, end_turn
 from peer.agents.turn import Turn, run_turn_in_process
+from peer.agents.turns.store import TurnResult
 from peer.bus.mail.replies import wait_for_stage
 from peer.bus.mail.send import send_items
 from peer.home.clock import SystemClock
@@ -128,6 +129,7 @@ def test_commands_control_an_agent_on_another_machine(
     shop.tick(shop.agent)
     assert begin_turn(shop.agent)
     shop.laptop("agent", "cancel", "clerk")
+    end_turn(shop.agent, 1, TurnResult())  # The notice waits until the turn has stopped.
     shop.tick()
     assert [(row["re"], row["auto"]) for row in shop.laptop("inbox", "--json").json] == [
         (request_id, True)
@@ -202,7 +204,8 @@ def test_cancellation_notice_is_recognized_by_its_field_and_not_its_text(shop: S
     shop.tick()
     begin_turn(shop.agent)
     control_agents(shop.host, "cancel")
-    shop.tick()
+    end_turn(shop.agent, 1, TurnResult())
+    shop.tick(shop.agent, shop.host)
     assert find_last_messages(shop.host) == {"clerk": None}
     notice = list_conversation(shop.host, "clerk")[-1]
     assert notice.sender == "clerk"
