@@ -48,7 +48,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.policy import Action, find_allowed_ids, show
 from soma_protocol import DAY_MS
-from soma_protocol.errors import NotFoundError, SomaError
+from soma_protocol.errors import HomeError, NotFoundError, SomaError
 from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import project, record, replace
 
@@ -189,6 +189,7 @@ def open_local_agents(
 
     Raises:
         NotFoundError: There is none, or it runs on another machine.
+        HomeError: The named agent's database is damaged, or has lost its definition.
     """
     folders = [
         folder
@@ -197,7 +198,10 @@ def open_local_agents(
         if not _has_moved(peer, folder)
     ]
     if folders:
-        return [open_hosted_agent(peer, folder) for folder in folders]
+        agents = [open_hosted_agent(peer, folder) for folder in folders]
+        if name is not None:
+            _require_definition(agents[0])
+        return agents
     for agent in list_agents(peer):
         if agent.name == name:
             remedy = f"run this command there, or bring it here with `peer agent move {name} DIR`"
@@ -210,7 +214,7 @@ def open_agent_records(peer: LocalPeer, name: str) -> Iterator[LocalPeer | None]
     """Yield a peer's agent for reading, or else its copy, which has no `folder`, or else None."""
     if get_authorization(peer).get_host(name) == peer.name:
         with open_home_peer(peer, peer.full_address(name)) as agent:
-            yield agent
+            yield agent if agent and is_agent_home(agent.home) else None
     elif copy := copy_status.find_current_copy(peer, name):
         with view_copy(peer, copy) as agent:
             yield agent
@@ -252,13 +256,18 @@ def suggest_recovery(name: str) -> str:
     )
 
 
+def _require_definition(agent: LocalPeer) -> None:
+    if not is_agent_home(agent.home):
+        agent.home.close()
+        raise HomeError(f"{agent.name} has lost its definition", suggest_recovery(agent.name))
+
+
 def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSummary:
     name = os.path.basename(folder).partition(".")[0]
     try:
         agent = open_peer(folder, read_identity(folder), clock=peer.clock, defer_key=True)
         with closing(agent.home):
-            if not is_agent_home(agent.home):
-                raise SomaError("its database has lost its definition", suggest_recovery(name))
+            _require_definition(agent)
             status = launcher.describe_agent(agent)
             member = get_authorization(peer).find_member(name)
             if not (member and member.active and member.get_key_state(agent.identity.key)):

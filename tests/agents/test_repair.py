@@ -93,6 +93,8 @@ def test_agent_that_may_have_a_copy_is_reported_until_the_owner_chooses(setup: S
     laptop("member", "repair", code=6)
     laptop("tick")
     assert "paused_agent" in list_problem_kinds(laptop)
+    laptop("agent", "show", "books")
+    laptop("agent", "secret", "books", "KEY", "--delete", code=1)
     laptop.add_agent("books")
     assert (len(take_turns(laptop, refund)), requests) == (1, [])
     assert "paused_agent" not in list_problem_kinds(laptop)

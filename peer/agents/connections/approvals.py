@@ -24,7 +24,6 @@ from peer.agents.connections.states import (
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
-from peer.agents.turns.states import UNFINISHED_INPUT_STATES
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
@@ -154,7 +153,7 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appr
         agent=agent.name,
     )
     request_id = _find_request_id(agent, call)
-    return replace(request, notes=tuple(_list_notes(agent, call, request_id)), request=request_id)
+    return replace(request, notes=tuple(_list_notes(agent, call)), request=request_id)
 
 
 def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
@@ -163,13 +162,13 @@ def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
     return record.request_id if record else ""
 
 
-def _list_notes(agent: LocalPeer, call: StoredCall, request_id: str) -> Iterator[str]:
+def _list_notes(agent: LocalPeer, call: StoredCall) -> Iterator[str]:
     """Yield the facts that the owner should know before deciding about a call."""
     if call.is_in_doubt:
         yield f"it may have taken effect; check in {call.connection}, and deny this if it has"
     elif call.reason:
         yield call.reason
-    if _has_new_input(agent, call, request_id):
+    if agent.home[CallStore].has_new_input(call):
         yield f"its request has newer input, which {agent.name} has yet to deal with"
     other = agent.home[CallStore].find(call.identical_id) if call.identical_id else None
     if other and (other.send_count or other.state in OPEN_STATES):
@@ -177,18 +176,6 @@ def _list_notes(agent: LocalPeer, call: StoredCall, request_id: str) -> Iterator
         yield f"an identical call {state} for the request {_find_request_id(agent, other)[:8]}"
     if names := one_line(", ".join(list_repeated_fields(call.call)), 80):
         yield f"it sets these fields MORE THAN ONCE, and any value may count: {names}"
-
-
-def _has_new_input(agent: LocalPeer, call: StoredCall, request_id: str) -> bool:
-    """Return whether a call's request has later input that no turn has finished with."""
-    causes = agent.home[TurnStore].list_request_causes(request_id) if request_id else []
-    is_later = False
-    for cause in causes:
-        is_new = cause.state in UNFINISHED_INPUT_STATES and not cause.is_served
-        if is_new and (is_later or cause.journal_id != call.journal_id):
-            return True
-        is_later = is_later or cause.subject == call.subject
-    return False
 
 
 def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:

@@ -179,6 +179,16 @@ class CallStore(Store):
         )
         return "" if row is None else str(row[0])
 
+    def has_new_input(self, call: StoredCall) -> bool:
+        """Return whether an open call's request has later input that no turn has finished with."""
+        sql = (
+            "SELECT 1 FROM turn_cause AS wait CROSS JOIN turn_cause AS input USING (request_id)"
+            " WHERE wait.kind = ? AND wait.subject = ? AND input.parent_turn IS NULL"
+            " AND NOT input.is_served AND input.state NOT IN ('handled', 'dropped', 'passive')"
+            " AND (input.row_id > wait.row_id OR input.journal_id IS NOT wait.journal_id)"
+        )
+        return self._db.read_one(sql, CALL, call.subject) is not None
+
     def list_withdrawn(self) -> list[StoredCall]:
         """Return the calls that were withdrawn before they were sent."""
         return self._select("state = 'withdrawn' AND NOT send_count")
