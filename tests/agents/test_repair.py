@@ -90,7 +90,7 @@ def test_agent_that_may_have_a_copy_is_reported_until_the_owner_chooses(setup: S
     laptop, requests = setup
     laptop.invite("server", "--mine")
     destroy_database(laptop)
-    laptop("member", "repair", code=6)
+    assert "peer agent add books" in laptop("member", "repair").stderr
     laptop("tick")
     assert "paused_agent" in list_problem_kinds(laptop)
     laptop("agent", "show", "books")

@@ -266,7 +266,7 @@ def test_held_call_that_comes_into_doubt_is_asked_about_again(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, is_resumed: bool
 ) -> None:
     """HOSTED-13. The earlier request, such as a button on a phone, had no warning."""
-    shop.ask("Cancel.")
+    request_id = shop.ask("Cancel.")
     take_turns(shop.server, cancel_order)
     [earlier] = shop.server("approve", "--json").json
     with monkeypatch.context() as patch:
@@ -285,6 +285,7 @@ def test_held_call_that_comes_into_doubt_is_asked_about_again(
     [request] = listing.json
     assert request["from"] == ("server" if is_resumed else "kay")
     assert request["id"] != earlier["id"]
+    assert request["request"] == request_id
     assert (earlier["notes"], len(request["notes"])) == ([], 1)
 
 

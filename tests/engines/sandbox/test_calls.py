@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -70,3 +71,22 @@ def test_fallback_engine_cannot_repeat_a_call_in_any_words(
     assert [json.loads(row["text"].partition("\n")[2]) for row in clerk.run("approve")] == [
         {"order": "01"}
     ]
+
+
+def test_engine_withdraws_its_held_call(clerk: EngineAgent, refunds: list[Json]) -> None:
+    """CALL-11."""
+
+    def respond(request: Json) -> Response:
+        last = request["messages"][-1]
+        if last["role"] != "tool":
+            payout = build_call("call_api", connection="shop", method="POST", path="/payouts")
+            return build_reply(tool_calls=[payout])
+        if held := re.match(r"Call (\w{8})", last["content"]):
+            return build_reply(tool_calls=[build_call("withdraw_call", id=held[1]) | {"id": "c2"}])
+        return build_reply("Never mind.")
+
+    with serve_json(respond) as (url, requests):
+        clerk.run("config", "set", "providers.mine.url", url)
+        clerk.add("--engine", "mine")
+        assert clerk.ask()["outcome"] == "done"
+    assert (len(requests), clerk.run("approve"), refunds) == (3, [], [])

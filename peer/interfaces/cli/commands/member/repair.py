@@ -15,7 +15,7 @@ from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.membership.repair import repair_remote
-from soma_protocol.errors import HumanNeededError, ShareError, UsageError
+from soma_protocol.errors import ShareError, UsageError
 
 _RESTORED = "the git remote was restored; peers add any missing files at their next tick"
 
@@ -50,10 +50,9 @@ def command(invocation: Invocation, remote: bool) -> None:
     if is_git_url(identity.share):
         value["remote_restored"] = _try_repairing_remote(invocation)
     output.print_committed(invocation, value, lambda: _format_repairs(repairs))
-    if names := [repair.name for repair in repairs if not repair.is_complete]:
-        raise HumanNeededError(
-            f"{', '.join(names)} cannot take turns, because the definition or identity is lost",
-            suggest_recovery(names[0]),
+    for name in (repair.name for repair in repairs if not repair.is_complete):
+        output.print_warning(
+            f"{name} takes no turns, because it has lost its definition; {suggest_recovery(name)}"
         )
 
 
