@@ -33,6 +33,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Control, ControlResult, Question
+from soma_protocol.page import ALL
 
 OrderAction = Literal["cancel", "retry"]
 
@@ -77,7 +78,9 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
         return Order(request, action, ControlResult(is_applied=True, text=text))
     if is_agent_home(viewer.home):
         return _give_agents_order(viewer, request, action)
-    if get_authorization(viewer).get_host(request.agent) == viewer.name:
+    # The stored order is what keeps a question to all from being routed to the next agent.
+    is_routed = message is not None and message.is_local and message.audience == ALL
+    if get_authorization(viewer).get_host(request.agent) == viewer.name and not is_routed:
         [agent] = open_local_agents(viewer, viewer.folder, request.agent)
         with closing(agent.home), agent.home.transaction():
             collect_causes(agent)

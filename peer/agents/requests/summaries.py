@@ -21,6 +21,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel, format_minute, format_timestamp, one_line
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.page import ALL
 from soma_protocol.records import record
@@ -240,6 +241,8 @@ def summarize_assignment(viewer: LocalPeer, assignment: Assignment) -> RequestSu
     waits: tuple[Wait, ...] = ()
     if assignment.state == "blocked":
         reason, waits = "", (Wait("request", assignment.after, since, "another request"),)
+    elif assignment.state == "assigned" and get_authorization(viewer).get_host(name):
+        state, reason = "queued", reason or f"it has gone to {name}, which has not finished it"
     elif assignment.state == "assigned":
         waits = (Wait("answer", assignment.id, since, f"the answer of {name}"),)
     elif assignment.state == "recalling":

@@ -95,9 +95,11 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
 
 
 def is_cancelled_question(peer: LocalPeer, question_id: str) -> bool:
-    """Return whether the request that has asked one of the agent's questions is cancelled."""
-    asked = peer.home[TurnStore].find_cause(outcomes.SILENCE, question_id)
-    return asked is not None and asked.state == "dropped"
+    """Return whether the peer has cancelled its question, or the request that has asked it."""
+    store = peer.home[TurnStore]
+    asked = store.find_cause(outcomes.SILENCE, question_id)
+    is_ordered = any(order.action == "cancel" for order in store.list_orders(question_id))
+    return is_ordered or (asked is not None and asked.state == "dropped")
 
 
 def give_up_question(peer: LocalPeer, question_id: str) -> None:

@@ -74,8 +74,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
 def _may_be_followed(peer: LocalPeer, asked: Cause, reply: StoredMessage) -> bool:
     """Return whether an automatic reply ends no wait, because another peer may yet answer."""
     if reply.auto and reply.kind == Note.kind:
-        assignment = _find_assignment(peer, asked.subject)
-        return assignment is not None and not assignment.is_finished and assignment.is_for_group
+        return statistics.may_be_reassigned(peer.home.db, asked.subject)
     return _precedes_search(peer, asked, reply)
 
 

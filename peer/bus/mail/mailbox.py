@@ -15,6 +15,7 @@ from peer.bus.mail.message import Message, MessageAction
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.paths import get_home_root, is_git_url
+from peer.home.storage.statistics import may_be_reassigned
 from peer.home.text import Row, format_timestamp
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, WrongShareError
@@ -195,9 +196,11 @@ class Mailbox:
 
     def is_settled(self, stored: StoredMessage) -> bool:
         """Return whether a message has a reply after which its recipient owes no other."""
+        is_open = may_be_reassigned(self.home.db, stored.id)
         return any(
             reply.kind in (*REPLY_KINDS, _COMPLETION) and not reply.details.get("is_interim")
             for _, reply in self._list_responses(stored)
+            if not (is_open and reply.auto and reply.kind == "note")
         )
 
     def _list_responses(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:

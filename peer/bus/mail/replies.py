@@ -10,6 +10,7 @@ from peer.bus.delivery.read_receipts import read_receipt
 from peer.bus.mail.access import filter_markable, may_read
 from peer.bus.mail.cancel import Cancelled, cancel_message
 from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.recipients import find_parent
 from peer.bus.mail.send import Sent, build_alert, send_items
 from peer.bus.mail.sender import load_readable_head
 from peer.home.caller import get_agent_name
@@ -69,6 +70,7 @@ def send_reply(
     message = peer.home.messages.get(prefix)
     if message.is_local:
         short_id = message.id[:8]
+        find_parent(peer, message.id)  # It refuses a question that has no recipient yet.
         if not get_authorization(peer).get_host(peer.short_name(message.audience)):
             raise UsageError(
                 f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "

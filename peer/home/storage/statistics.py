@@ -62,6 +62,12 @@ def count_unassigned(db: Database, requester: str) -> tuple[int, int]:
     return int(count), int(failed_count)
 
 
+def may_be_reassigned(db: Database, request_id: str) -> bool:
+    """Return whether a request for a group is open, so that a member's notice does not end it."""
+    sql = "SELECT 1 FROM assignment WHERE id = ? AND state NOT IN ('done', 'failed', 'cancelled')"
+    return db.read_one(f"{sql} AND NOT instr(target, '@')", request_id) is not None
+
+
 def has_unsettled_assignment(db: Database) -> bool:
     """Return whether any assignment is open or has failed."""
     sql = "SELECT 1 FROM assignment WHERE state NOT IN ('done', 'cancelled') LIMIT 1"

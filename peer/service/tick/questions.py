@@ -169,7 +169,9 @@ class _FollowUp:
         if peer.home.messages.find_withheld({question.id}):
             self._is_blocked = True
             return
-        is_cancelled = self._has_agent and is_cancelled_question(peer, question.id)
+        is_cancelled = question.node.is_public and is_cancelled_question(peer, question.id)
+        if is_cancelled and self._has_agent:
+            give_up_question(peer, question.id)
         if is_cancelled or question.find_closing_answer():
             if question.pending_assignment:
                 self._send(question, ALL, Research(step="closed"))

@@ -138,7 +138,7 @@ def test_silent_member_is_reported_and_keeps_its_request(make_squad: MakeSquad) 
     request_id = ask(team, "crew")
     del team.functions["ann"]
     team.run(4, step_ms=DAY_MS)
-    assert (list_rows(team), count_turns(team)) == ([(request_id, "ann", "waiting")], [0, 0])
+    assert (list_rows(team), count_turns(team)) == ([(request_id, "ann", "queued")], [0, 0])
     assert sum(request_id[:8] in text for _, text in team.read_inbox()) == 1
 
 
@@ -359,3 +359,15 @@ def test_cancellation_reaches_the_agent_to_which_a_question_to_all_was_routed(ma
     assert find_request(team["core"], parent_id).is_cancelling
     team.run(3)
     assert [get_state(team, each) for each in (parent_id, child.id)] == ["cancelled"] * 2
+
+
+def test_cancelled_question_to_all_is_not_routed_to_the_next_agent(make_team) -> None:
+    def ask_back(turn: Turn) -> str:
+        return turn.ask("core", "Which one?")
+
+    team = make_team(ann=ask_back, bob=ask_back)
+    [request_id] = team.api().ask("What is the price?").ids
+    team.run(2)
+    give_order(team["core"], request_id, "cancel")
+    team.run(4)
+    assert (get_state(team, request_id), sum(count_turns(team))) == ("cancelled", 1)

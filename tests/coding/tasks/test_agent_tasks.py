@@ -362,7 +362,7 @@ def test_task_is_refused_if_the_last_goal_was_retired_meanwhile(make_team) -> No
 
     crew = make_team(planner=add_too_late)
     add_goal(crew.network.signing(), "*", "tidy", "Keep the backlog tidy")
-    crew.run()
+    crew.run(2)
     assert (crew.list_turns(AGENT)[0].outcome, list_tasks(crew)) == ("done", [])
 
 
@@ -394,6 +394,7 @@ def test_cleanup_loop_ends_and_the_owner_is_told(make_team, wording, expected) -
 
     crew = make_team(planner=clean_up)
     add_goal(crew.network.signing(), "*", "tidy", "Keep the backlog tidy")
+    crew.network.tick(OWNER)
     run(14, 6 * HOUR_MS)
     assert (len(list_tasks(crew)), list_item_kinds()) == (expected, ["failed_request"])
     turns = len(crew.list_turns(AGENT))

@@ -222,6 +222,10 @@ def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
         ]
         if find_allowed_ids(agent, Action.WAKE, later):
             return f"message {cause.subject[:8]} has been answered or amended"
+        request = agent.home[TurnStore].find_request(cause.request_id)
+        goal_ids = ["", *(goal.id for goal in get_authorization(agent).policy.goals)]
+        if request and request.goal not in goal_ids:
+            return f"its goal {request.goal} was retired"
     elif cause.routine and not cause.reports_to_owner:
         checklist = read_checklist(load_agent_config(agent.home).directory)
         if not (get_authorization(agent).policy.goals or checklist):
