@@ -4,9 +4,9 @@
     peers       Open an agent, or its host.
     turns       The causes of turns, their states, and the limits.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
-    final_text  The reader of a turn's final text, and the notices about failures.
-    connections The calls to HTTP APIs and MCP servers, with their secrets and approvals.
     routines    Standing work: schedules, conditions, watched folders and reminders.
+    connections The calls to HTTP APIs and MCP servers, with their secrets and approvals.
+    final_text  The reader of a turn's final text, and the notices about failures.
     memory      The search in an agent's mail, journal, summaries and notes.
     workspace   The instructions, skills and notes, and the changes that an agent proposes.
     snapshots   The states of its directory around each turn, for review, undo and copies.
