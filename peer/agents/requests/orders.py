@@ -19,7 +19,6 @@ from peer.agents.requests.signals import follow_assignments
 from peer.agents.requests.summaries import RequestSummary
 from peer.agents.runner.control import control_request
 from peer.agents.status import open_local_agents
-from peer.agents.turns.cancellation import queue_order
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.attachments import AttachmentSource
@@ -87,8 +86,15 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
             unstored = Request(request.id, viewer.address, agent.clock.wall_ms(), is_by_owner=True)
             stored = agent.home[TurnStore].find_request(request.id) or unstored
             return Order(request, action, control_request(agent, stored, action))
+    return _send_order(viewer, request, action, request.agent)
+
+
+def _send_order(viewer: LocalPeer, request: RequestSummary, action: OrderAction, to: str) -> Order:
     body = Control(action=action, request=request.id)
-    sent = send_items(viewer, [request.agent], [body], thread=request.id, priority=1)
+    depth = int(is_agent_home(viewer.home))  # An agent's order is automatic, and in no journal.
+    sent = send_items(
+        viewer, [to], [body], thread=request.id, priority=1, depth=depth, is_interim=False
+    )
     return Order(request, action, None, sent.ids[0])
 
 
@@ -104,19 +110,16 @@ def _give_holders_order(
     names = [*list_own_agents(viewer), *list_own_machines(viewer)]
     if viewer.short_name(holder) not in names:
         raise HumanNeededError(f"only {request.sender} can {action} request {request.id[:8]}")
-    body = Control(action=action, request=request.id)
-    sent = send_items(viewer, [holder], [body], thread=request.id, priority=1)
-    return Order(request, action, None, sent.ids[0])
+    return _send_order(viewer, request, action, holder)
 
 
 def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> Order:
     """Let an agent control what it has started, and its own work for whoever is asking now."""
     store = agent.home[TurnStore]
     turn = find_calling_turn(agent)
+    if request.agent != agent.name:
+        return _send_order(agent, request, action, request.agent)
     with agent.home.transaction():
-        if request.agent != agent.name:
-            order_id = queue_order(agent, agent.full_address(request.agent), request.id, action)
-            return Order(request, action, None, order_id)
         stored = store.load_requests([request.id])[request.id]
         served = store.find_request(turn.request_id) if turn else None
         if served and served.id == stored.id:

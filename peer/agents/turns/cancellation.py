@@ -16,7 +16,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.policy import build_classifier
-from soma_protocol.messages import Control, ControlAction, build_item
+from soma_protocol.messages import Control, ControlAction, Note, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
@@ -41,13 +41,24 @@ def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
     for journal_id in {cause.journal_id for cause in inputs if cause.journal_id}:
         if store.list_inputs(journal_id):
             continue  # Another part of a split batch needs its outcomes.
+        journal_causes = store.list_journal_causes(journal_id)
         drop_outcomes(agent, journal_id)
-        for cause in store.list_journal_causes(journal_id):
+        for cause in journal_causes:
             question = find_message(agent, cause.subject) if cause.kind == SILENCE else None
             if question is not None and (address := find_serving_agent(agent, question)):
                 queue_order(agent, address, question.id, "cancel")
                 store.save_cause(awaited._replace(subject=question.id))
+            elif question is not None and cause.state == "awaited" and question.audience != ALL:
+                _withdraw_question(agent, question)
     return unfinished
+
+
+def _withdraw_question(agent: LocalPeer, question: StoredMessage) -> None:
+    """Tell a person that a question needs no answer any more, because no turn would read it."""
+    text = f"{agent.name} no longer needs an answer to question {question.id[:8]}."
+    body = Note(text=text, is_cancellation=True)
+    head = replace(compose_automatic(agent, body).head, re=question.id, thread=question.thread)
+    agent.home.sent.add([build_item(head, body)], question.audience, agent.clock.wall_ms())
 
 
 def find_serving_agent(asker: LocalPeer, question: StoredMessage) -> str:

@@ -106,9 +106,11 @@ def settle_reordered_questions(peer: LocalPeer) -> None:
 
     That is the usual order if the interim reply has attachments, because it waits for them.
     """
-    for cause in peer.home[TurnStore].list_causes("awaited"):
-        question = find_message(peer, cause.subject) if cause.kind == SILENCE else None
-        if question is None:
+    asked = _list_awaited_questions(peer)
+    threads = {question.thread for _, question in asked if question}
+    answered = peer.home.messages.find_with_replies(threads) if threads else set()
+    for cause, question in asked:
+        if question is None or question.thread not in answered:
             continue
         replies = [
             (reply, head)
@@ -133,14 +135,19 @@ def settle_reordered_questions(peer: LocalPeer) -> None:
 
 def expire_questions(peer: LocalPeer) -> None:
     """End the wait for each question that is overdue, or whose recipient can never answer."""
-    for cause in peer.home[TurnStore].list_causes("awaited"):
-        if cause.kind == SILENCE and (reason := _explain_silence(peer, cause)):
+    for cause, question in _list_awaited_questions(peer):
+        if reason := _explain_silence(peer, cause, question):
             apply_event(peer, cause._replace(text=reason), "arrive")
 
 
-def _explain_silence(peer: LocalPeer, asked: Cause) -> str:
+def _list_awaited_questions(peer: LocalPeer) -> list[tuple[Cause, StoredMessage | None]]:
+    asked = [each for each in peer.home[TurnStore].list_causes("awaited") if each.kind == SILENCE]
+    questions = peer.home.messages.get_many(each.subject for each in asked) if asked else {}
+    return [(cause, questions.get(cause.subject)) for cause in asked]
+
+
+def _explain_silence(peer: LocalPeer, asked: Cause, question: StoredMessage | None) -> str:
     """Return why the agent should stop waiting for the answer to its question, or ""."""
-    question = find_message(peer, asked.subject)
     subject = f"question {asked.subject[:8]}"
     if assignment := _find_assignment(peer, asked.subject):
         if assignment.state == "failed":

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Annotated
 
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.submission import Claim, take
 from peer.agents.requests.summaries import RequestSummary, describe_wait
+from peer.agents.status import open_local_agents
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.clock import sleep_ms
@@ -160,7 +161,7 @@ def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Resul
     deadline_ms = peer.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS * is_patient
     for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
         if order.result is None or order.result.is_applied:
-            _exchange_mail(peer)
+            _exchange_mail(peer, order.request.agent)
         order = update_order(peer, order)
         request = find_request(peer, order.request.id)
         if order.result and not order.result.is_applied:
@@ -181,14 +182,20 @@ def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Resul
     return Result(request, [], error=error)
 
 
-def _exchange_mail(peer: LocalPeer) -> None:
-    from peer.service.tick.agents import tick_unattended_agents
+def _exchange_mail(peer: LocalPeer, agent_name: str) -> None:
+    """Tick the agents that take part, since a service would not notice an order by itself."""
+    from peer.service.tick.agents import tick_agent, tick_unattended_agents
     from peer.service.tick.receiving import receive_only
 
-    if not is_agent_home(peer.home):
-        with suppress(SomaError):  # The next scheduled tick does it.
-            tick_unattended_agents(peer)
-            receive_only(peer)
+    if is_agent_home(peer.home):
+        return
+    with suppress(SomaError):  # The next scheduled tick does it.
+        if get_authorization(peer).get_host(agent_name) == peer.name:
+            [agent] = open_local_agents(peer, peer.folder, agent_name)
+            with closing(agent.home):
+                tick_agent(agent)
+        tick_unattended_agents(peer)
+        receive_only(peer)
 
 
 def _quote_for_agent(peer: LocalPeer, lines: Iterator[str]) -> Iterator[str]:

@@ -13,13 +13,14 @@ from peer.agents.definition.config import Connection, Routine
 from peer.agents.routines.runs import run_by_hand
 from peer.agents.runner.lifecycle import MAX_FAILURES
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
 from peer.interfaces.conversation import send_to_agent
 from peer.interfaces.mcp.turn_tools import requests as requests_tool
+from peer.interfaces.views.questions import list_direct_questions
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.messages import Note
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 
@@ -46,7 +47,7 @@ class Service:
 @pytest.fixture(autouse=True)
 def _skip_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep an order from starting processes. It then waits for a confirmation in vain."""
-    monkeypatch.setattr("peer.interfaces.operations.request._exchange_mail", lambda _: None)
+    monkeypatch.setattr("peer.interfaces.operations.request._exchange_mail", lambda *_: None)
     monkeypatch.setattr("peer.interfaces.operations.request.sleep_ms", lambda _: None)
     monkeypatch.setattr("peer.interfaces.conversation.tick_unattended_agents", lambda _: None)
 
@@ -167,8 +168,7 @@ def test_parent_waits_for_the_answer_but_not_for_the_childs_reminder(make_team) 
     [child] = team.api().list_requests()
     assert (child.parent, child.priority, child.state) == (parent_id, 1, "waiting")
     assert get_state(team, parent_id) == ("done",)
-    with team["clerk"].home.transaction():
-        team["clerk"].home[TurnStore].update_turn(1, micro_usd=250_000)
+    homes.change_turn(team["clerk"], 1, micro_usd=250_000)
     assert team.api().get_request(parent_id).cost == 0.25
 
 
@@ -289,6 +289,18 @@ def test_cancellation_is_pending_until_the_child_has_confirmed_it(make_team) -> 
     team.api().reply(parent_id, "Do it after all.")
     team.run()
     assert team.briefings["lead"][-1].request != parent_id
+
+
+def test_question_of_a_cancelled_request_no_longer_needs_the_owner(make_team) -> None:
+    """REQUEST-7."""
+    team = make_team(clerk=lambda turn: turn.ask(OWNER, "Which price?") and None)
+    request_id = ask(team)
+    team.run(2)
+    assert get_state(team, request_id) == ("waiting", "answer")
+    assert len(list_direct_questions(team[OWNER])) == 1
+    team.api().cancel_request(request_id)
+    team.run()
+    assert list_direct_questions(team[OWNER]) == []
 
 
 def test_cancellation_that_overtakes_a_question_still_tells_its_sender(make_team) -> None:

@@ -183,7 +183,7 @@ class MessageStore(Store):
         )
 
     def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
-        """Return the direct questions that have no later reply, newest first.
+        """Return the direct questions that have no later reply and are not withdrawn, newest first.
 
         Args:
             read_since_ms: Messages that were read before this time are omitted.
@@ -197,6 +197,10 @@ class MessageStore(Store):
             " AND reply.thread <> reply.id AND reply.row_id > item.row_id"
             " AND (reply.is_local = 1 OR reply.state = 'internal')"
             " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
+            " AND NOT EXISTS (SELECT 1 FROM item AS notice WHERE notice.thread = item.thread"
+            " AND notice.thread <> notice.id AND notice.author = item.author AND notice.auto"
+            " AND json_extract(CAST(notice.data AS TEXT), '$.re') = item.id"
+            " AND json_extract(CAST(notice.data AS TEXT), '$.body.is_cancellation'))"
             " ORDER BY item.row_id DESC LIMIT ?",
             read_since_ms,
             max_items,
