@@ -346,6 +346,10 @@ class Classifier:
             if member.name != self._name and self.allows(action, member.name)
         ]
 
+    def has_same_user(self, author: str) -> bool:
+        """Return whether an author is the local user, or one of their machines or agents."""
+        return self.classify(author) in OWN_PEERS
+
     def is_agent(self, author: str) -> bool:
         """Return whether an author is a hosted agent of this cluster, with any owner."""
         member = self._find_member(author)

@@ -82,7 +82,7 @@ def _rejecting_malformed_responses() -> Iterator[None]:
     except (AttributeError, KeyError, TypeError, binascii.Error) as error:
         raise ShareUnavailableError(
             "received a malformed NATS response",
-            "ask the server's administrator whether another program answers these requests",
+            "ask the server's administrator whether another program answers these calls",
         ) from error
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from peer.home.item_kinds import load_stored_item
-from soma_protocol import limits
+from soma_protocol import limits, wire
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import (
@@ -24,6 +24,7 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Note,
+    OpenApproval,
     Retraction,
     build_item,
     id_of_hash,
@@ -285,3 +286,10 @@ def test_loading_stored_item_does_not_import_pydantic() -> None:
     )
     process = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert process.stdout == "False\n", process.stderr
+
+
+def test_open_approval_of_an_earlier_version_belongs_to_no_request() -> None:
+    """FORMAT-231."""
+    fields = {"id": "a" * 16, "kind": "call", "digest": "0" * 64, "asked_at": "now"}
+    data = encode(fields | {"summary": "Refund", "text": "12 euros"})
+    assert wire.validate(OpenApproval, data, "ITEM-4").request == ""

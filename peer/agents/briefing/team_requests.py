@@ -24,7 +24,7 @@ from peer.home.secrets import SecretDetector
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.policy import OWN_PEERS, OWNERS, Action, Party, build_classifier, find_allowed_ids
+from peer.trust.policy import Action, build_classifier, find_allowed_ids
 from peer.trust.senders import SenderFilter
 from soma_protocol.errors import HomeError, RuleError
 
@@ -49,7 +49,7 @@ def load_team_requests(reader: LocalPeer, names: Sequence[str]) -> dict[str, lis
     names = [
         name
         for name in names
-        if classifier.classify(name) is Party.OWN_AGENT and classifier.accepts(name)
+        if classifier.is_agent(name) and classifier.has_same_user(name) and classifier.accepts(name)
     ]
     loaded: dict[str, list[TeamRequest] | None] = {}
     if names and not _is_serving_others(reader):
@@ -59,7 +59,7 @@ def load_team_requests(reader: LocalPeer, names: Sequence[str]) -> dict[str, lis
     agents = {reader.address, *map(reader.full_address, shared)}
 
     def is_visible(request: Request) -> bool:
-        is_users = request.is_by_owner and classifier.classify(request.requester) in OWNERS
+        is_users = request.is_by_owner and classifier.has_same_user(request.requester)
         return is_users or not request.requester or request.requester in agents
 
     return {name: [each for each in shared[name] if is_visible(each.request)] for name in shared}
@@ -71,7 +71,7 @@ def _is_serving_others(reader: LocalPeer) -> bool:
     inputs = store.list_inputs(turn.journal_id) if turn else []
     requests = store.load_requests([cause.request_id for cause in inputs]).values()
     classifier = build_classifier(reader)
-    return any(classifier.classify(request.requester) not in OWN_PEERS for request in requests)
+    return not all(classifier.has_same_user(request.requester) for request in requests)
 
 
 def _read_teammate(reader: LocalPeer, host: LocalPeer, name: str) -> list[TeamRequest] | None:

@@ -81,12 +81,12 @@ def parse_approval(
     if item.body is None:
         item = parse_body(item, find_body_type(item.head.kind))
     if item.body is None:
-        raise RuleError("ASK-8", "the approval request contains an unsupported item")
+        raise RuleError("ASK-8", "the approval contains an unsupported item")
     effect = effect_for_audience(body.audience, author)
     if isinstance(item.body, RunRequest) != (effect == RUN_EFFECT):
         raise RuleError(
             "ASK-8",
-            "the approval request has the wrong recipient: a task must be addressed to its own "
+            "the approval has the wrong recipient: a task must be addressed to its own "
             "author, and other items must not",
         )
     digest = compute_approval_hash(network, author, body.audience, item.hash)

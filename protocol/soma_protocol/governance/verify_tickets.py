@@ -40,17 +40,17 @@ def verify_request(data: bytes, roster: Roster) -> JoinRequest:
     envelope = parse_envelope(data, (JOIN_REQUEST,), limits.join_request_bytes_max)
     request = wire.validate(JoinRequest, envelope.body, "TICKET-2")
     if (request.network, request.cluster) != (roster.network, roster.cluster):
-        raise RuleError("TICKET-2", "the request is for another network or cluster")
+        raise RuleError("TICKET-2", "the application is for another network or cluster")
     signers = [key for key, _ in envelope.signatures]
     if signers != sorted((request.ticket, request.key)) or not envelope.all_signatures_valid():
-        raise RuleError("TICKET-2", "the request is not signed by the code and by the joiner")
+        raise RuleError("TICKET-2", "the application is not signed by the code and by the joiner")
     if not can_encrypt(request.encryption):
         raise RuleError("TICKET-2", "the joiner's encryption key is unusable")
     ticket = roster.get_ticket(names.get_worker_pool(request.name) or request.name)
     if ticket is None or ticket.key != request.ticket:
-        raise RuleError("TICKET-2", "the request matches no ticket of this cluster")
+        raise RuleError("TICKET-2", "the application matches no ticket of this cluster")
     if bool(request.link_root) != (ticket.purpose == "bridge"):
-        raise RuleError("TICKET-2", "a bridge's request, and no other, must name a root")
+        raise RuleError("TICKET-2", "a bridge's application, and no other, must name a root")
     name = derive_worker_name(ticket.name, ticket.key, request.key) if ticket.pool else ticket.name
     if request.name != name:
         raise RuleError(

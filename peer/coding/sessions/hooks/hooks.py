@@ -283,7 +283,7 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     # Some programs submit the request for a lesson as if the user had.
     if not call.waker.is_automatic_prompt(prompt) and REQUEST_PREFIX not in prompt:
         if lessons := _open_lessons(call):
-            with _best_effort(call.peer, "close the requests for lessons"):
+            with _best_effort(call.peer, "close the prompts for lessons"):
                 lessons.close_requests()
         waking.record_user_prompt(peer, call.session_id)
         key = _identify_briefing(call) if call.session else ""
@@ -445,7 +445,7 @@ def _handle_turn_end(call: HookCall) -> HookResponse:
     wake = None
     notice = ""
     if lessons := _open_lessons(call):
-        with _best_effort(call.peer, "close the requests for lessons"):
+        with _best_effort(call.peer, "close the prompts for lessons"):
             lessons.close_requests()
     try:
         if not call.is_scripted:
