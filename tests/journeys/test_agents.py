@@ -97,8 +97,9 @@ def test_command_gets_its_data_and_acts_with_an_agents_rights(laptop: Account) -
         " peer agent add helper --budget 999 --yes; echo $? >> codes;"
         " peer send kay Forged --as kay; echo $? >> codes"
     )
-    directory = add_agent(laptop, "helper", "--run", script)
     laptop("charter", "goal", "add", "grow", "Reach 1,000 subscribers.")
+    laptop("tick")  # A goal that is new would be a second request.
+    directory = add_agent(laptop, "helper", "--run", script)
     (laptop.base / "figures.csv").write_text("14")
     laptop("send", "helper", "Start.", "--attach", "figures.csv")
     laptop("tick")

@@ -116,11 +116,13 @@ def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
     return min(matches, key=lambda request: request.state in FINISHED_STATES)
 
 
-def find_holder(viewer: LocalPeer, request_id: str) -> str:
+def find_holder(viewer: LocalPeer, request: RequestSummary) -> str:
     """Return the full address of a request's requester while no agent has it, and otherwise ""."""
     with _open_view(viewer) as view:
-        assignments = view.read_assignments(lambda store: store.list_matching(request_id))
-    return next((each.requester for each in assignments if not is_with_agent(viewer, each)), "")
+        assignments = view.read_assignments(lambda store: store.list_matching(request.id))
+    holders = [each.requester for each in assignments if not is_with_agent(viewer, each)]
+    # A teammate's listing can name any id, and must not divert the orders about another's request.
+    return next((each for each in holders if viewer.short_name(each) == request.sender), "")
 
 
 @contextmanager

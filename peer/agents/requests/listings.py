@@ -8,6 +8,7 @@ listing starts no turn, and only its requester can change it.
 from __future__ import annotations
 
 from peer.bus.mail.assignments import Assignment, AssignmentStore
+from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
@@ -80,7 +81,8 @@ def store_listing(peer: LocalPeer, requester: str, listing: Listing) -> None:
     """Store the listing of a trusted peer, given by its full address. Requires a transaction."""
     store = peer.home[AssignmentStore]
     earlier = store.find(listing.request)
-    if earlier is not None and earlier.requester != requester:
+    question = find_message(peer, listing.request)
+    if (earlier and earlier.requester != requester) or (question and question.author != requester):
         return
     now_ms = peer.clock.wall_ms()
     store.save(

@@ -66,7 +66,7 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
         HumanNeededError: The caller is an agent, and somebody else has asked for the request.
     """
     request = find_request(viewer, prefix)
-    if holder := find_holder(viewer, request.id):
+    if holder := find_holder(viewer, request):
         return _give_holders_order(viewer, request, action, holder)
     message = find_message(viewer, request.id)
     if message and message.is_local and message.state in ("held", "dropped", "expired"):

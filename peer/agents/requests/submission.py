@@ -75,7 +75,7 @@ def _find_dependency(peer: LocalPeer, prefix: str) -> tuple[str, str]:
     if is_agent_home(peer.home):
         raise NotFoundError(f"you have started no request {prefix}", "name a question of your own")
     request = find_request(peer, prefix)
-    if not get_authorization(peer).get_host(request.agent) or find_holder(peer, request.id):
+    if not get_authorization(peer).get_host(request.agent) or find_holder(peer, request):
         raise UsageError(
             f"no agent has request {request.id[:8]} yet, and {request.sender} has sent it",
             "wait until one has it",

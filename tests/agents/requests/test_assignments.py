@@ -234,6 +234,7 @@ def test_offer_wakes_nobody_until_a_heartbeat_and_goes_to_the_first_claim(
     assert (list_rows(team), count_turns(team)) == ([(request_id, "crew", "queued")], [0, 0])
     with pytest.raises(NotFoundError):
         take(team["lead"], request_id)
+    team.network.send("lead", "core", Signal(request=request_id, step="take"), depth=1)
     team.run(1, step_ms=6 * HOUR_MS)
     assert count_turns(team) == [1, 1]
     team.run(2)
@@ -371,3 +372,28 @@ def test_cancelled_question_to_all_is_not_routed_to_the_next_agent(make_team) ->
     give_order(team["core"], request_id, "cancel")
     team.run(4)
     assert (get_state(team, request_id), sum(count_turns(team))) == ("cancelled", 1)
+
+
+def test_listing_cannot_pose_as_another_peers_request(make_squad: MakeSquad) -> None:
+    """ASSIGN-4."""
+    team = make_squad(lead=lambda turn: turn.ask("ann", "When?"), ann=fail)
+    parent_id = ask(team, "lead")
+    team.run(2)
+    [child] = load_board(team["core"], agent="ann").requests
+    for to, state in (("core", "offered"), ("lead", "failed")):
+        forged = Listing(request=child.id, target="all", state=state, text="")
+        team.network.send("bob", to, forged, depth=1)
+    team.run()
+    assert get_state(team, parent_id) == "waiting"
+    assert give_order(team["core"], child.id, "cancel").request.agent == "ann"
+
+
+def test_squads_insight_reaches_only_its_agents(make_squad: MakeSquad) -> None:
+    """SQUAD-11."""
+    team = make_squad()
+    update_squad(team.network.signing(), "crew", ["core"], add=True)
+    team.run()
+    team.api().share("Kettles ship from the north quay.", everywhere=True, squad="crew")
+    team.api().send("ann,lead", "Where do kettles ship from?")
+    team.run()
+    assert [len(team.briefings[name][0].insights) for name in ("ann", "lead")] == [1, 0]
