@@ -13,6 +13,7 @@ from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.orders import give_order, update_order
 from peer.agents.requests.submission import take
 from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.bus.mail.send import send_items
 from peer.interfaces.operations.send import send
 from peer.membership.stewards.charters import add_goal
 from peer.membership.stewards.squads import update_squad
@@ -234,7 +235,7 @@ def test_offer_wakes_nobody_until_a_heartbeat_and_goes_to_the_first_claim(
     assert (list_rows(team), count_turns(team)) == ([(request_id, "crew", "queued")], [0, 0])
     with pytest.raises(NotFoundError):
         take(team["lead"], request_id)
-    team.network.send("lead", "core", Signal(request=request_id, step="take"), depth=1)
+    send_items(team["lead"], ["core"], [Signal(request=request_id, step="take")], depth=1)
     team.run(1, step_ms=6 * HOUR_MS)
     assert count_turns(team) == [1, 1]
     team.run(2)
@@ -382,7 +383,7 @@ def test_listing_cannot_pose_as_another_peers_request(make_squad: MakeSquad) -> 
     [child] = load_board(team["core"], agent="ann").requests
     for to, state in (("core", "offered"), ("lead", "failed")):
         forged = Listing(request=child.id, target="all", state=state, text="")
-        team.network.send("bob", to, forged, depth=1)
+        send_items(team["bob"], [to], [forged], depth=1)
     team.run()
     assert get_state(team, parent_id) == "waiting"
     assert give_order(team["core"], child.id, "cancel").request.agent == "ann"

@@ -52,6 +52,7 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
     laptop("charter", "value", "add", "consent", "Never buy address lists.")
     laptop("send", "backup", "Is the backup complete?")
     take_turn(server, "backup", lambda turn: "It is.", 250_000)
+    laptop("send", "writing", "Draft the newsletter.")
     take_turn(laptop, "writing", ask_research, 1_000_000)
 
     web = WebClient(laptop).log_in()
