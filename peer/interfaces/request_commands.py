@@ -76,7 +76,7 @@ def find_joinable_request(host: LocalPeer, prefix: str) -> RequestSummary:
     if request.sender not in ("", host.name, *list_own_machines(host)):
         remedy = f"reply to {request.parent[:ID_CHARS]}" if request.parent else "write to its agent"
         raise UsageError(f"only {request.sender} can add to {name}", remedy)
-    if request.agent not in list_own_agents(host) or find_holder(host, request.id):
+    if request.agent not in list_own_agents(host) or find_holder(host, request):
         raise UsageError(f"none of your agents has {name}", "cancel it, and send a new one")
     return request
 
