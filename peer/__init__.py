@@ -34,9 +34,9 @@ if TYPE_CHECKING:
     from peer.agents.connections.transport import Call as Call
     from peer.agents.journal.descriptions import JournalAction as JournalAction
     from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
+    from peer.agents.request_summaries import RequestSummary as RequestSummary
+    from peer.agents.request_summaries import Wait as Wait
     from peer.agents.requests.submission import Claim as Claim
-    from peer.agents.requests.summaries import RequestSummary as RequestSummary
-    from peer.agents.requests.summaries import Wait as Wait
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.snapshots.changes import FileNotice as FileNotice
     from peer.agents.status import AgentSummary as AgentSummary
@@ -88,7 +88,7 @@ _MODULES = {
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
     "peer.agents.requests.submission": ("Claim",),
-    "peer.agents.requests.summaries": ("RequestSummary", "Wait"),
+    "peer.agents.request_summaries": ("RequestSummary", "Wait"),
     "peer.agents.status": ("AgentSummary",),
     "peer.agents.snapshots.changes": ("FileNotice",),
     "peer.agents.turn": ("SearchResult", "Turn"),

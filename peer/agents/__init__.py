@@ -4,8 +4,10 @@
     peers       Open an agent, or its host.
     turns       The causes of turns, their states, and the limits.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
+    assignments The choice of one agent for a request to a squad, an offer or a goal.
     routines    Standing work: schedules, conditions, watched folders and reminders.
     connections The calls to HTTP APIs and MCP servers, with their secrets and approvals.
+    request_summaries  The state of each request in one database, and what it waits for.
     final_text  The reader of a turn's final text, and the notices about failures.
     memory      The search in an agent's mail, journal, summaries and notes.
     workspace   The instructions, skills and notes, and the changes that an agent proposes.
@@ -22,7 +24,7 @@
     repair      Repair a machine together with its agents.
     teams       Check a directory of agents that are added together.
     status      An agent's state and its past turns, for its owner.
-    requests    The tree of messages, turns and calls that one request has led to.
+    requests    The requests of all the owner's machines, their traces, and orders about them.
     moving      Continue an agent from its copy on another machine.
 
 Each imports only those before it.

@@ -47,8 +47,8 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.agents.connections.calls import TransportOpener
+    from peer.agents.request_summaries import RequestSummary
     from peer.agents.requests.submission import Claim
-    from peer.agents.requests.summaries import RequestSummary
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import Kind, Sent
     from peer.knowledge.insights.feedback import Verdict

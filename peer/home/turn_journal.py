@@ -23,6 +23,7 @@ class SendAction(NamedTuple):
             its first argument. It requires their transaction.
         bodies: Their bodies, in which each question names the turn's request and its goal.
         priority: The priority of that request if they are questions, or else None.
+        is_in_doubt: Whether the agent may have sent them before, and lost the record.
         actions: The calls that they report, if they are for the requester or the owner.
     """
 
@@ -31,6 +32,7 @@ class SendAction(NamedTuple):
     record: Callable[[Callable[[Sequence[str]], None] | None, Sequence[str]], None]
     bodies: Sequence[Body]
     priority: int | None
+    is_in_doubt: bool
     actions: ActionList | None = None
 
 

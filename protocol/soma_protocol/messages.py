@@ -672,6 +672,7 @@ class ItemHead:
         wake_depth: The number of times that agents have woken each other since a user's prompt.
         restriction: Its readers, if it travels in `Copies` instead of a feed.
         is_interim: Whether its author is still working on the request that it replies to.
+        is_in_doubt: Whether its author is an agent that may have sent it before without a record.
         is_unconfined: Whether its author is an agent that ran without a sandbox when it wrote it.
         is_exported: Whether an agent wrote it for linked clusters too, as its owner had allowed.
         actions: The changing calls that an agent's host reports with a direct message. They are
@@ -696,6 +697,7 @@ class ItemHead:
     agent: SessionName | None = None
     restriction: Restriction | None = None
     is_interim: bool | None = None
+    is_in_doubt: bool | None = None
     is_unconfined: bool | None = None
     is_exported: bool | None = None
     actions: ActionList | None = None

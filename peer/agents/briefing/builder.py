@@ -43,6 +43,7 @@ from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.agents.turns.outcomes import SEARCH, SILENCE
 from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
+from peer.agents.turns.succession import may_be_begun
 from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.exports import name_readers
 from peer.bus.mail.sender import find_message
@@ -167,7 +168,7 @@ def _list_causes(
 
 
 def _list_offers(peer: LocalPeer) -> list[TurnOffer]:
-    from peer.agents.requests.listings import list_offers
+    from peer.agents.assignments.listings import list_offers
 
     return [
         TurnOffer(
@@ -186,8 +187,6 @@ def _describe_request(request: TurnMessage | None) -> Row:
 
 
 def _describe_doubt(peer: LocalPeer, turn: TurnRecord) -> Row:
-    from peer.agents.connections.doubt import may_be_begun
-
     return {"may_be_begun": True} if may_be_begun(peer, turn.journal_id) else {}
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.agents.briefing.models import OpenRequest
-from peer.agents.requests.summaries import SummaryStore, describe_wait, summarize_requests
+from peer.agents.request_summaries import SummaryStore, describe_wait, summarize_requests
 from peer.agents.turns.store import TurnRecord
 from peer.home.local_peer import LocalPeer
 

@@ -12,7 +12,8 @@ four situations in this order.
 | A timed routine's run failed after changing calls  | Those to the same endpoint, until a run   |
 |                                                    | has succeeded or waits                    |
 
-A call whose outcome is unknown never counts as matched for its own endpoint.
+The first kind of doubt passes to the messages and reminders of such work, which may be repetitions
+too. A call whose outcome is unknown never counts as matched for its own endpoint.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ from collections.abc import Callable
 from peer.agents.connections.states import store_call
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import Call
-from peer.agents.routines.store import NEXT_RUN, RoutineStore, StoredRoutine
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.store import TurnRecord, TurnStore
-from peer.agents.turns.succession import find_origin_ms
+from peer.agents.turns.succession import NEXT_RUN, may_be_begun
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.text import format_timestamp
@@ -32,6 +33,7 @@ from peer.trust.governance.authorization import get_authorization
 
 _REWORDED = "it could repeat an earlier call of this request in other words"
 _REPEATED = "an identical call was already made for this request"
+_HANDED_DOWN = "its requester was restored, repaired or moved, and may have asked for this before"
 _AFTER_FAILURE = "an earlier run of this routine made such a call, and then failed"
 
 
@@ -51,7 +53,8 @@ def explain_doubt(
     if may_be_begun(agent, turn.journal_id):
         if routine.doubted_run == NEXT_RUN:
             agent.home[RoutineStore].update(routine.name, doubted_run=subject)
-        return _describe_loss(agent.home.state.get(state_keys.DOUBT_UNTIL))
+        until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+        return _describe_loss(until_ms) if until_ms else _HANDED_DOWN
     for earlier in store.list_in_journal(turn.journal_id):
         has_effect = earlier.send_count or earlier.state in OPEN_STATES
         is_unmatched = earlier.connection == call.connection and not is_known(earlier)
@@ -80,18 +83,6 @@ def _find_run(agent: LocalPeer, journal_id: int) -> tuple[StoredRoutine, str]:
         if cause.routine and (routine := agent.home[RoutineStore].find(cause.routine)):
             return routine, cause.subject
     return StoredRoutine(""), ""
-
-
-def may_be_begun(agent: LocalPeer, journal_id: int) -> bool:
-    """Return whether the agent may have done a journal's work, and lost the record of it."""
-    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
-    if not until_ms:
-        return False
-    routine, subject = _find_run(agent, journal_id)
-    if subject and routine.doubted_run in (NEXT_RUN, subject):
-        return True
-    inputs = agent.home[TurnStore].list_inputs(journal_id)
-    return any(find_origin_ms(agent, cause) <= until_ms for cause in inputs)
 
 
 def _describe_loss(until_ms: int) -> str:

@@ -15,6 +15,7 @@ from functools import partial
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
+from peer.agents.turns.succession import may_be_begun
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -69,7 +70,9 @@ class MailJournal(TurnJournal[LocalPeer]):
             is_public = ALL in addresses or any("@" in peer.short_name(to) for to in addresses)
             bodies = bodies if is_public else [_name_parent(body, request) for body in bodies]
             priority = request.priority
-        return SendAction(question if is_reply else None, earlier_ids, record, bodies, priority)
+        served = question if is_reply else None
+        is_in_doubt = not is_reply and may_be_begun(peer, turn.journal_id)
+        return SendAction(served, earlier_ids, record, bodies, priority, is_in_doubt)
 
     def was_sent_by_earlier_turn(self, peer: LocalPeer, item_id: str) -> bool:
         """See `TurnJournal`."""

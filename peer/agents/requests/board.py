@@ -14,11 +14,10 @@ from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
+from peer.agents.assignments.listings import is_visible
+from peer.agents.assignments.steps import is_with_agent
 from peer.agents.peers import open_host
-from peer.agents.requests.assignment import is_with_agent
-from peer.agents.requests.listings import is_visible
-from peer.agents.requests.records import TeamRecords
-from peer.agents.requests.summaries import (
+from peer.agents.request_summaries import (
     RequestSummary,
     SummaryStore,
     Wait,
@@ -27,6 +26,7 @@ from peer.agents.requests.summaries import (
     summarize_assignment,
     summarize_requests,
 )
+from peer.agents.requests.records import TeamRecords
 from peer.agents.turns.causes import is_passive, list_replies
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.senders import find_approval_id
@@ -256,10 +256,10 @@ class _View:
         new = list(takewhile(lambda row: not self._is_stored(name, row[1]), asked))
         if len(new) == MAX_UNSTORED and name not in self.gaps:
             self.gaps[name] = f"Only the last {MAX_UNSTORED} questions to {name} are listed."
+        unreceived = home[SummaryStore].list_unreceived_notes(address)
         notes = [
             message
-            for message in home.messages.list_unacknowledged()
-            if (message.audience, message.kind) == (address, "note")
+            for message in home.messages.get_by_row_ids(unreceived[-MAX_UNSTORED:])
             if (head := load_readable_head(message)) and not is_passive(message, head)
             if not self._is_stored(name, message.id)
         ]

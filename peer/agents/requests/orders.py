@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Literal, NamedTuple
 
+from peer.agents.assignments.steps import control_assignment
 from peer.agents.journal.replay import find_calling_turn
-from peer.agents.requests.assignment import control_assignment
+from peer.agents.request_summaries import RequestSummary
 from peer.agents.requests.board import find_holder, find_request
 from peer.agents.requests.records import list_own_agents
 from peer.agents.requests.signals import follow_assignments
-from peer.agents.requests.summaries import RequestSummary
 from peer.agents.runner.control import control_request
 from peer.agents.status import open_local_agents
 from peer.agents.turns.causes import collect_causes

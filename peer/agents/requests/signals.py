@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from peer.agents.requests.assignment import (
+from peer.agents.assignments.listings import store_listing
+from peer.agents.assignments.reports import send_reports
+from peer.agents.assignments.steps import (
     advance_assignments,
     apply_report,
     confirm_claim,
     control_assignment,
 )
-from peer.agents.requests.listings import store_listing
-from peer.agents.requests.reports import send_reports
 from peer.agents.runner.control import receive_control
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.succession import queue_reply

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Literal
 
-from peer.agents.requests.assignment import advance
+from peer.agents.assignments.listings import is_offered_here, queue_automatic
+from peer.agents.assignments.steps import advance
 from peer.agents.requests.board import find_holder, find_request
-from peer.agents.requests.listings import is_offered_here, queue_automatic
 from peer.agents.turns.outcomes import is_asking_agent
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.pending import send_messages

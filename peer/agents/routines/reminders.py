@@ -18,6 +18,7 @@ from peer.agents.routines.status import RoutineStatus, describe_routine, format_
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
 from peer.agents.turns.store import HEARTBEAT, TurnRecord, TurnStore
+from peer.agents.turns.succession import NEXT_RUN, may_be_begun
 from peer.bus.mail.sender import load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone, parse_schedule
@@ -150,6 +151,8 @@ def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> 
     delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
     depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
     routine = _make_own_routine(peer, routine)._replace(depth=depth, request_id=turn.request_id)
+    if may_be_begun(peer, turn.journal_id):  # The same reminder may have come already.
+        routine = routine._replace(doubted_run=NEXT_RUN)
     peer.home[RoutineStore].save(routine)
     return routine
 

@@ -179,7 +179,7 @@ def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
 def _has_new_offer(peer: LocalPeer) -> bool:
     if not statistics.has_unsettled_assignment(peer.home.db):
         return False
-    from peer.agents.requests.listings import list_offers
+    from peer.agents.assignments.listings import list_offers
 
     causes = peer.home[TurnStore].list_history("routine", f"{HEARTBEAT}/")
     last_ms = max((cause.added_at for cause in causes if cause.is_served), default=0)

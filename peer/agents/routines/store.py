@@ -6,13 +6,13 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Literal
 
+from peer.agents.turns.succession import NEXT_RUN
 from peer.home.schedule import NEVER
 from peer.home.storage.database import Store, make_placeholders
 from soma_protocol.records import NamedTuple
 
 Author = Literal["owner", "agent", "default"]
 Trigger = Literal["slot", "when", "watch", "manual"]
-NEXT_RUN = "*"  # In `doubted_run`, until a run makes a changing call.
 
 
 class StoredRoutine(NamedTuple):

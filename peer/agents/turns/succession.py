@@ -19,7 +19,27 @@ from peer.trust.policy import is_from_owner
 from soma_protocol.messages import ActionList, Body, Handled, Handover, Item, Note, build_item
 from soma_protocol.records import replace
 
+NEXT_RUN = "*"  # In a routine's `doubted_run`, until a run makes a changing call.
 _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found within this time.
+
+
+def may_be_begun(agent: LocalPeer, journal_id: int) -> bool:
+    """Return whether a journal's work may have been done, with the record of it lost (CALL-7)."""
+    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+    return any(
+        _is_marked(agent, cause) or 0 < until_ms >= find_origin_ms(agent, cause)
+        for cause in agent.home[TurnStore].list_inputs(journal_id)
+    )
+
+
+def _is_marked(agent: LocalPeer, cause: Cause) -> bool:
+    """Return whether an input is a routine's run or a message that was declared doubtful."""
+    if cause.routine:
+        sql = "SELECT 1 FROM routine WHERE name = ? AND doubted_run IN (?, ?)"
+        return agent.home.db.read_one(sql, cause.routine, NEXT_RUN, cause.subject) is not None
+    message = find_message(agent, cause.subject) if cause.kind in ("message", "alert") else None
+    head = load_readable_head(message) if message else None
+    return bool(head and head.is_in_doubt)
 
 
 def find_origin_ms(agent: LocalPeer, cause: Cause) -> int:

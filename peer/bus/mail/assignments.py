@@ -2,7 +2,7 @@
 
 Such a question is stored as an item in the state `unassigned`, together with an *assignment*. An
 item's id does not depend on its recipient, so the request keeps its id whoever gets it.
-`peer.agents.requests.assignment` has the rules.
+`peer.agents.assignments.steps` has the rules.
 
 The table also has the assignments that other peers have listed here: their offers, and those of the
 user's other machines.

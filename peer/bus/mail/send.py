@@ -214,6 +214,7 @@ class ItemOptions:
         sender: The sending session, its repository and its wake depth.
         restriction: Their readers, if they are published for fewer than all members.
         is_interim: Whether their author is still working on the request that they reply to.
+        is_in_doubt: Whether their author may have sent them before, and lost the record.
         actions: The calls that an agent's host reports with them.
     """
 
@@ -226,6 +227,7 @@ class ItemOptions:
     sender: SenderFields = SenderFields()
     restriction: Restriction | None = None
     is_interim: bool = False
+    is_in_doubt: bool = False
     actions: ActionList | None = None
 
 
@@ -269,6 +271,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         wake_depth=options.sender.wake_depth,
         restriction=options.restriction,
         is_interim=options.is_interim or None,
+        is_in_doubt=options.is_in_doubt or None,
         is_unconfined=is_unconfined_agent(peer.home) or None,
         is_exported=decide_export(peer, body, options.re) or None,
         actions=options.actions,
@@ -427,6 +430,7 @@ def send_items(
 def _apply_action(options: ItemOptions, action: SendAction, priority: int | None) -> ItemOptions:
     """Return the header values of a turn's items, given the priority that its caller has named."""
     options = replace(options, actions=action.actions)
+    options = replace(options, is_in_doubt=action.is_in_doubt)
     if priority is None and action.priority is not None:
         options = replace(options, priority=action.priority)
     if question := action.question:

@@ -204,7 +204,7 @@ OFFER_TEXT = TextKey("offer_text")  # Of the agent's current offer to answer lin
 HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
 EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
 
-# Owned by peer.agents.requests.
+# Owned by peer.agents.assignments.
 ASSIGNMENT_INPUTS = TextKey("assignment_inputs")  # Their hash, as of the last advance.
 KNOWN_GOALS = TextKey("known_goals")  # The ids of the goals that are not new, with spaces.
 GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the steward documents at that time.

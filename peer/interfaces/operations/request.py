@@ -7,9 +7,9 @@ from contextlib import closing, suppress
 from typing import Annotated
 
 from peer.agents.replication.receive import refresh_copies
+from peer.agents.request_summaries import RequestSummary, describe_wait
 from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.submission import Claim, take
-from peer.agents.requests.summaries import RequestSummary, describe_wait
 from peer.agents.status import open_local_agents
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name

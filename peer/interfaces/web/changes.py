@@ -8,8 +8,8 @@ from functools import partial
 from typing import NamedTuple
 
 from peer.agents.connections.actions import list_recent_actions
+from peer.agents.request_summaries import format_time
 from peer.agents.requests.records import TeamRecords
-from peer.agents.requests.summaries import format_time
 from peer.agents.snapshots.changes import load_changes
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer

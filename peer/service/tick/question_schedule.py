@@ -89,7 +89,7 @@ def update_assignments(peer: LocalPeer) -> None:
     """Give each new goal to an agent, and take every step that has become possible."""
     home, is_agent = peer.home, is_agent_home(peer.home)
     if not is_agent and home.state.get(state_keys.GOAL_DOCUMENTS) != _hash_documents(peer):
-        from peer.agents.requests.goals import assign_new_goals
+        from peer.agents.assignments.goals import assign_new_goals
 
         with home.transaction():
             assign_new_goals(peer)

@@ -23,6 +23,7 @@ from peer.agents.connections.calls import send_approved_calls
 from peer.agents.connections.states import list_due_calls
 from peer.agents.connections.transport import Call, Reply, ToolListing
 from peer.agents.turn import run_turn_in_process
+from tests.support import homes
 from tests.support.agent_machines import Machine
 from tests.support.moves import Shop
 
@@ -76,10 +77,11 @@ class World:
         texts += [cause.text for cause in turn.briefing.causes]
         is_continued = bool(turn.open_questions)
         for kind, tag in dict.fromkeys(re.findall(r"\b([a-z]+) (t\d+)\b", " ".join(texts))):
+            child = ("refund", "payout")[int(tag[1:]) % 2]
             if kind == "remind":
-                turn.add_routine(f"payout {tag}", at="2d")
+                turn.add_routine(f"refund {tag}", at="2d")
             elif kind == "delegate" and not is_continued:
-                turn.ask(next(iter(self.hosts.keys() - {turn.agent})), f"payout {tag}")
+                turn.ask(next(iter(self.hosts.keys() - {turn.agent})), f"{child} {tag}")
             elif kind != "delegate":
                 self.call(turn, kind, tag)
         return "Done."
@@ -150,9 +152,8 @@ class World:
         machine("tick")
 
     def advance_routines(self, name: str) -> None:
-        with self.hosts[name].open(name) as agent, agent.home.transaction():
-            sql = "UPDATE routine SET next_at = ? WHERE next_at > 0"
-            agent.home.db.write(sql, agent.clock.wall_ms())
+        with self.hosts[name].open(name) as agent:
+            homes.make_routines_due(agent, agent.clock.wall_ms())
 
     def decide(self, machine: Machine, *, is_denied: bool = False) -> None:
         for approval in machine("approve", "--json").json:
@@ -189,7 +190,7 @@ class World:
             for wait in request["waiting_for"]:
                 if wait["kind"] == "request":
                     self.show(wait["id"])
-                elif wait["kind"] == "approval" and "result" not in wait["text"]:
+                elif wait["kind"] == "approval":
                     assert wait["id"] in approval_ids, (request, approval_ids)
         return list(requests)
 
@@ -223,3 +224,11 @@ def play(steps: list[tuple[str, int]]) -> None:
 def test_no_change_is_repeated_or_dropped_and_each_wait_has_a_subject(steps) -> None:
     """CALL-7, REQUEST-4, REQUEST-7."""
     play(steps)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("kind", ["delegate", "remind"])
+def test_restored_agent_passes_its_doubt_to_teammates_and_reminders(kind: str) -> None:
+    """CALL-7."""
+    work = [("turn", 0), ("sync", 0), ("turn", 1), ("wait", 0), ("turn", 0)]
+    play([(kind, 0), ("sync", 0), ("backup", 0), *work, ("restore", 0)])

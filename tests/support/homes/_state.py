@@ -290,6 +290,13 @@ def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
         home[TurnStore].update_turn(turn_id, **columns)
 
 
+def make_routines_due(owner: HomeOwner, now_ms: int) -> None:
+    """Bring the next slot of each routine and reminder forward to a time."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.db.write("UPDATE routine SET next_at = ? WHERE next_at > 0", now_ms)
+
+
 def lose_rows(owner: HomeOwner, table: str) -> None:
     """Empty a table, as damage or a restore can."""
     home = _get_home(owner)

@@ -20,14 +20,14 @@ import json
 from collections import Counter
 from collections.abc import Callable, Mapping
 
-from peer.agents.peers import find_owner
-from peer.agents.requests.listings import (
+from peer.agents.assignments.listings import (
     list_addressees,
     list_claimants,
     queue_automatic,
     send_listings,
 )
-from peer.agents.requests.reports import find_final_state, is_answered
+from peer.agents.assignments.reports import find_final_state, is_answered
+from peer.agents.peers import find_owner
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore

@@ -6,8 +6,8 @@ derive from the roster. An agent that is added later finds the goal in its brief
 
 from __future__ import annotations
 
-from peer.agents.requests.assignment import withdraw
-from peer.agents.requests.listings import list_addressees
+from peer.agents.assignments.listings import list_addressees
+from peer.agents.assignments.steps import withdraw
 from peer.bus.mail.assignments import AssignmentStore, Terms, store_unassigned
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item

@@ -156,6 +156,17 @@ class SummaryStore(Store):
         )
         return [(int(row[0]), str(row[1])) for row in rows]
 
+    def list_unreceived_notes(self, address: str) -> list[int]:
+        """Return the row ids of the own notes to a peer that have no receipt."""
+        rows = self._db.read(
+            "SELECT row_id FROM item WHERE state = 'waiting' AND audience = ?1 AND kind = 'note'"
+            " UNION SELECT item.row_id FROM outgoing_page AS page CROSS JOIN item"
+            " USING (epoch, audience, seq) WHERE page.acknowledged_at IS NULL"
+            " AND page.audience = ?1 AND is_local = 1 AND kind = 'note' AND +item.state = 'paged'",
+            address,
+        )
+        return [int(row[0]) for row in rows]
+
     def list_ordered_ids(self, ids: Iterable[str]) -> set[str]:
         """Return the ids of the requests about which the peer has sent an order."""
         sql = "SELECT thread FROM item WHERE thread <> id AND kind = 'control' AND +is_local"
@@ -211,6 +222,8 @@ def summarize_requests(
             has_reminder=any(wait.kind == "reminder" for wait in waits.get(request.id, ())),
         )
         state = "done" if state == "cancelled" and own.is_handled else state
+        if state == "waiting" and not waits.get(request.id):
+            state = "queued"  # The host is about to make its call, which needs nobody.
         summaries.append(
             RequestSummary(
                 id=str(request.id),
@@ -293,6 +306,8 @@ def _explain_state(
         error = next((turn.error for turn in reversed(turns) if turn.error), "")
         outcome = "it was set aside" if state == "failed" else "it is about to be repeated"
         return one_line(f"{outcome} after an error: {error}".removesuffix(": "), 2 * TITLE_CHARS)
+    if state == "queued" and all(cause.state != "pending" for cause in inputs):
+        return "its call is being made"
     if state == "queued" and min(cause.due_at for cause in inputs) > agent.clock.wall_ms():
         return "it is postponed"
     return ""
@@ -337,11 +352,11 @@ def _describe_awaited(agent: LocalPeer, awaited: Sequence[Cause]) -> Iterator[tu
         message = messages.get(subject)
         name = agent.short_name(message.audience) if message and message.is_local else ""
         if cause.kind == CALL and (call := calls.get(subject.partition("/")[0])):
-            text = {
-                "held": "the approval of a call to {}",
-                "unknown": "a decision about a call to {} whose outcome is unknown",
-            }.get(call.state, "the result of a call to {}").format(call.connection)
-            yield cause, Wait("approval", compute_approval_id(agent.name, call), since, text)
+            if call.state in ("held", "unknown"):
+                text = f"the approval of a call to {call.connection}"
+                if call.state == "unknown":
+                    text = f"a decision about a call to {call.connection} whose outcome is unknown"
+                yield cause, Wait("approval", compute_approval_id(agent.name, call), since, text)
         elif cause.kind == CANCELLING:
             if subject == cause.request_id:
                 yield cause, Wait("request", subject, since, "the end of its last step")

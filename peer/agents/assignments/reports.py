@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Literal, get_args
 
+from peer.agents.assignments.listings import queue_automatic
 from peer.agents.journal.store import NOTICE, READ, JournalStore
-from peer.agents.requests.listings import queue_automatic
 from peer.agents.turns.cancellation import GIVEN_BACK, cancel_request, is_given_back
 from peer.agents.turns.causes import list_replies
 from peer.agents.turns.states import apply_event, load_state
