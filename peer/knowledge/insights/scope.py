@@ -15,7 +15,7 @@ from peer.home.repository import identify_repository, normalize_url
 from peer.home.storage import Home
 from peer.knowledge.hooks import CallerContext, KnowledgeHooks
 from peer.trust.governance.squads import list_memberships, list_squad_addressees
-from peer.trust.policy import Party, classify
+from peer.trust.policy import build_classifier
 from soma_protocol.errors import UsageError
 
 _COMMIT = r"[0-9a-f]{40}|[0-9a-f]{64}"
@@ -130,4 +130,4 @@ def _has_own_agent(peer: LocalPeer, squad: str) -> bool:
     if not list_squad_addressees(peer, squad):
         refresh_if_reachable(peer)
     members = list_squad_addressees(peer, squad)
-    return any(classify(peer, address) is Party.OWN_AGENT for address in members)
+    return any(map(build_classifier(peer).is_owners_agent, members))
