@@ -104,7 +104,7 @@ def _list_sections(root: click.Context) -> Iterator[tuple[str, list[click.Contex
     """Yield each heading of the help with the contexts of its commands."""
     for heading, names in (
         *list_help_sections().items(),
-        ("Started by other programs", [name for name in list_hidden_commands() if name != "help"]),
+        ("Other commands", [name for name in list_hidden_commands() if name != "help"]),
     ):
         contexts: list[click.Context] = []
         for name in names:

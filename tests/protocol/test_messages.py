@@ -18,6 +18,7 @@ from soma_protocol.messages import (
     BODY_TYPES_BY_KIND,
     Alert,
     Body,
+    Control,
     Dispute,
     Endorsement,
     Insight,
@@ -25,6 +26,7 @@ from soma_protocol.messages import (
     ItemHead,
     Note,
     OpenApproval,
+    Question,
     Retraction,
     build_item,
     id_of_hash,
@@ -293,3 +295,10 @@ def test_open_approval_of_an_earlier_version_belongs_to_no_request() -> None:
     fields = {"id": "a" * 16, "kind": "call", "digest": "0" * 64, "asked_at": "now"}
     data = encode(fields | {"summary": "Refund", "text": "12 euros"})
     assert wire.validate(OpenApproval, data, "ITEM-4").request == ""
+
+
+def test_question_and_order_of_an_earlier_version_name_no_request() -> None:
+    """FORMAT-232."""
+    question = wire.validate(Question, encode({"text": "Price?"}), "ITEM-4")
+    order = wire.validate(Control, encode({"action": "cancel"}), "ITEM-4")
+    assert (question.parent, question.goal, order.request) == (None, None, None)

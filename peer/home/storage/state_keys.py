@@ -69,7 +69,7 @@ LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restrictio
 SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad, signer and repository.
 
 # Owned by peer.bus.mail.approvals.
-SHARED_APPROVALS = KeyFamily(TextKey, "shared_requests")  # By machine: the stamps of those it has.
+SHARED_APPROVALS = KeyFamily(TextKey, "shared_approvals")  # By machine: the stamps of those it has.
 RECEIVED_DECISIONS = BytesKey("received_decisions")  # Those that are not yet applied, as JSON.
 
 # Owned by peer.membership.

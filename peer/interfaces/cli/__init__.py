@@ -63,8 +63,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "run": "Sync as soon as messages arrive; `peer tick` syncs once",
     },
     "Governance": {
-        "halt": "Stop a peer, a cluster or the whole network",
-        "resume": "Lift a halt",
+        "halt": "Stop a peer, a cluster or all; `peer resume` lifts that",
         "charter": "Show and sign the goals and rules for agents",
         "steward": "Decide approvals, and manage the stewards and their keys",
         "squad": "Manage squads, the teams within a cluster",
@@ -106,9 +105,9 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 
 
 def list_hidden_commands() -> list[str]:
-    """Return the commands that `peer help --all` omits: itself, and those that programs start."""
+    """Return the commands that `peer help --all` has no line for. Programs start most."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    names += ["help", "hook", "mcp", "tick", *_TURN_COMMANDS]
+    names += ["help", "hook", "mcp", "resume", "tick", *_TURN_COMMANDS]
     return sorted(set(names) - _get_summaries().keys())
 
 
@@ -169,7 +168,7 @@ class RootGroup(click.Group):
         """Return an error that suggests the names of the commands that may be meant."""
         from difflib import get_close_matches
 
-        names = [*_get_summaries(), "tick"]
+        names = [*_get_summaries(), "resume", "tick"]
         # Searching the subcommands imports all of them, which an obvious typo does not justify.
         if not get_close_matches(name, names, cutoff=0.75):
             nouns = [noun for noun in names if name in self._list_subcommands(ctx, noun)]
@@ -241,6 +240,6 @@ def main(args: Sequence[str] | None = None) -> int:
     if request := os.environ.get("_PEER_COMPLETE") or os.environ.get("_SOMA_PEER_COMPLETE"):
         from peer.interfaces.cli.completion import print_completions
 
-        unlisted = {"tick": "Sync once", "help": "Explain a command"}
+        unlisted = {"resume": "Lift a halt", "tick": "Sync once", "help": "Explain a command"}
         return print_completions(cli, request, lambda: _get_summaries() | unlisted)
     return run_cli(cli, sys.argv[1:] if args is None else args)

@@ -432,6 +432,8 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
         "handover",
         "control",
         "control-result",
+        "listing",
+        "signal",
         "task-notifier",
     }
     assert {message.kind for message in network.messages("scout")} == set(kinds) - never_mail

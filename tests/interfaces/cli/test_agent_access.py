@@ -105,7 +105,7 @@ _AGENT_COMMANDS = {
         "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
         "message alert, "
         "message erase, message reply, message show, message trace, network show, "
-        "call, "
+        "call, request list, request show, request cancel, request retry, request take, "
         "routine add, routine list, routine remove, send, simulate, status attention, status show, "
         "status spend, steward approvals, tick"
     ),

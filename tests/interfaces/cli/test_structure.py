@@ -223,7 +223,7 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     match = re.search(r"^Commands:\n((?:  .+\n)+)", short_help, re.MULTILINE)
     assert match is not None
     has_tasks = any(manifest.name == "coding" for manifest in list_manifests())
-    assert len(match[1].splitlines()) == (13 if has_tasks else 11)
+    assert len(match[1].splitlines()) == (14 if has_tasks else 12)
     assert "peer help --all" in short_help
     full_help = peer("help", "--all").stdout
     for path in ALL_COMMANDS:

@@ -19,7 +19,7 @@ from tests.support.turns import Team
 
 TURN_TOOLS = """
     send_message read_message reply share_insight recall rate_insight raise_alert
-    add_routine list_routines remove_routine propose_change finish
+    add_routine list_routines remove_routine propose_change requests finish
 """
 
 

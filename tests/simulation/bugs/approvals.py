@@ -34,7 +34,7 @@ BUGS = (
         "Checks policy when an item is queued, but not again before it is sent.",
         (
             Edit(
-                "peer.trust.approvals.signed:_reevaluate_queued_item",
+                "peer.trust.approvals.signed:reevaluate_queued_item",
                 "    head = load_stored_item(",
                 "    return\n    head = load_stored_item(",
             ),
