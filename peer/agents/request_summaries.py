@@ -132,8 +132,8 @@ class SummaryStore(Store):
             ids,
         )
         return {
-            row[0]: _Progress(*map(str, row[1:4]), bool(row[4]), int(row[5]), int(row[6] or 0))
-            for row in rows
+            key: _Progress(str(kind), str(subject), str(text), bool(done), int(cost), int(at or 0))
+            for key, kind, subject, text, done, cost, at, _ in rows
         }
 
     def list_children(self, ids: Iterable[str]) -> list[tuple[str, str, str, int]]:

@@ -447,7 +447,7 @@ def derive_idempotency_key(agent: LocalPeer, call: Call, turn: TurnRecord) -> st
     of identical calls that the journal has sent before.
     """
     turns = agent.home[TurnStore].list_journal_turns(turn.journal_id)
-    first = next((row for each in turns for row in json.loads(each.causes)), {})
+    first: dict[str, str] = next((row for each in turns for row in json.loads(each.causes)), {})
     earlier = agent.home[CallStore].list_in_journal(turn.journal_id)
     count = sum(stored.call == call and stored.send_count > 0 for stored in earlier)
     text = json.dumps([agent.name, first.get("kind"), first.get("id"), *call, count])

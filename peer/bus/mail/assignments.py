@@ -152,9 +152,8 @@ class AssignmentStore(Store):
 
 def normalize(assignment: Assignment) -> Assignment:
     """Give each field of a row from a copy its type, or raise `TypeError` or `ValueError`."""
-    blank = Assignment("", "", "", "queued", "", 0, 0)
-    values: list[Any] = [type(each)(value) for each, value in zip(blank, assignment, strict=True)]
-    return Assignment(*values)
+    types: list[Any] = [type(each) for each in Assignment("", "", "", "queued", "", 0, 0)]
+    return Assignment(*(kind(value) for kind, value in zip(types, assignment, strict=True)))
 
 
 def get_target_address(peer: LocalPeer, target: str) -> str:

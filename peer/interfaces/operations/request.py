@@ -182,7 +182,7 @@ def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Resul
     return Result(request, [], error=error)
 
 
-def _exchange_mail(peer: LocalPeer, agent_name: str) -> None:
+def _exchange_mail(peer: LocalPeer, agent_name: str = "") -> None:
     """Tick the agents that take part, since a service would not notice an order by itself."""
     from peer.service.tick.agents import tick_agent, tick_unattended_agents
     from peer.service.tick.receiving import receive_only

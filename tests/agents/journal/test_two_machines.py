@@ -29,8 +29,20 @@ from tests.support.moves import Shop
 
 MAX_ROUNDS = 15
 KINDS = ("refund", "payout", "remind", "delegate", "crash", "offer")
-ACTIONS = ("sync", "turn", "turn", "turn", "decide", "wait", "reply", "cancel")
-ACTIONS += ("backup", "restore", "move", "lose_machine")
+ACTIONS = (
+    "sync",
+    "turn",
+    "turn",
+    "turn",
+    "decide",
+    "wait",
+    "reply",
+    "cancel",
+    "backup",
+    "restore",
+    "move",
+    "lose_machine",
+)
 STEPS = st.lists(
     st.tuples(st.sampled_from(KINDS + ACTIONS), st.integers(0, 99)), min_size=10, max_size=24
 )

@@ -381,7 +381,8 @@ def test_listing_cannot_pose_as_another_peers_request(make_squad: MakeSquad) -> 
     parent_id = ask(team, "lead")
     team.run(2)
     [child] = load_board(team["core"], agent="ann").requests
-    for to, state in (("core", "offered"), ("lead", "failed")):
+    states: dict[str, Any] = {"core": "offered", "lead": "failed"}
+    for to, state in states.items():
         forged = Listing(request=child.id, target="all", state=state, text="")
         send_items(team["bob"], [to], [forged], depth=1)
     team.run()
