@@ -12,7 +12,8 @@ from datetime import datetime
 from click import unstyle
 
 from peer.agents.replication.receive import refresh_copies
-from peer.agents.requests.board import RequestSummary, find_holder, find_request, load_board
+from peer.agents.requests.board import RequestSummary, find_request, load_board
+from peer.agents.requests.orders import check_may_join
 from peer.agents.requests.records import list_own_agents
 from peer.home.local_peer import LocalPeer
 from peer.home.sanitize import sanitize_text
@@ -26,7 +27,6 @@ from peer.interfaces.views.requests import (
     load_goal_texts,
     nest_requests,
 )
-from peer.trust.policy import list_own_machines
 from soma_protocol.errors import UsageError
 
 ARGUMENTS = "[AGENT | goals | cancel ID | retry ID]"
@@ -73,11 +73,7 @@ def find_joinable_request(host: LocalPeer, prefix: str) -> RequestSummary:
     name = f"request {request.id[:ID_CHARS]}"
     if request.state == "cancelled" or request.is_cancelling:
         raise UsageError(f"{name} is cancelled", "write without /reply to start a new one")
-    if request.sender not in ("", host.name, *list_own_machines(host)):
-        remedy = f"reply to {request.parent[:ID_CHARS]}" if request.parent else "write to its agent"
-        raise UsageError(f"only {request.sender} can add to {name}", remedy)
-    if request.agent not in list_own_agents(host) or find_holder(host, request):
-        raise UsageError(f"none of your agents has {name}", "cancel it, and send a new one")
+    check_may_join(host, request)
     return request
 
 

@@ -141,6 +141,16 @@ def update_order(viewer: LocalPeer, order: Order) -> Order:
     return order
 
 
+def check_may_join(host: LocalPeer, request: RequestSummary) -> None:
+    """Raise `UsageError` unless the user is the requester, and one of their agents has it."""
+    name = f"request {request.id[:8]}"
+    if request.sender not in ("", host.name, *list_own_machines(host)):
+        remedy = f"reply to {request.parent[:8]}" if request.parent else "write to its agent"
+        raise UsageError(f"only {request.sender} can add to {name}", remedy)
+    if request.agent not in list_own_agents(host) or find_holder(host, request):
+        raise UsageError(f"none of your agents has {name}", "cancel it, and send a new one")
+
+
 def add_to_request(
     host: LocalPeer, prefix: str, text: str, files: Sequence[AttachmentSource] = ()
 ) -> Sent:
@@ -148,7 +158,9 @@ def add_to_request(
 
     Raises:
         NotFoundError: The user's agents have no such request.
+        UsageError: A reply of the user would not join it (REQUEST-3).
     """
     request = find_request(host, prefix)
+    check_may_join(host, request)
     body = Question(text=validate_text(text))
     return send_items(host, [request.agent], [body], re=request.id, thread=request.id, files=files)

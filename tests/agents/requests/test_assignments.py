@@ -14,6 +14,7 @@ from peer.agents.requests.orders import give_order, update_order
 from peer.agents.requests.submission import take
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.bus.mail.send import send_items
+from peer.interfaces.mcp import turn_tools
 from peer.interfaces.operations.send import send
 from peer.membership.stewards.charters import add_goal
 from peer.membership.stewards.squads import update_squad
@@ -399,3 +400,70 @@ def test_squads_insight_reaches_only_its_agents(make_squad: MakeSquad) -> None:
     team.api().send("ann,lead", "Where do kettles ship from?")
     team.run()
     assert [len(team.briefings[name][0].insights) for name in ("ann", "lead")] == [1, 0]
+
+
+def test_tools_offer_a_request_claim_it_and_ask_after_it(make_squad: MakeSquad) -> None:
+    """ASSIGN-4, ASSIGN-5."""
+
+    def plan(turn: Turn) -> str:
+        if not turn.open_questions:
+            list(turn_tools.send_message(turn.peer, "crew", "Clean the flat.", kind="offer"))
+            [offer] = [row for row in turn.list_requests() if row.id != turn.request]
+            list(turn_tools.send_message(turn.peer, "bob", "Inspect it.", after=offer.id[:8]))
+        return "Planned."
+
+    def claim(turn: Turn) -> str:
+        for offer in turn.briefing.offers:
+            list(turn_tools.requests(turn.peer, "take", offer.id[:8]))
+        return "Cleaned." if turn.messages else "NO_REPLY"
+
+    team = make_squad(lead=plan, ann=claim)
+    ask(team, "lead")
+    team.run(3)
+    rows = [("lead", "waiting"), ("crew", "queued"), ("bob", "waiting")]
+    assert (sorted(row[1:] for row in list_rows(team)), count_turns(team)) == (sorted(rows), [0, 0])
+    team.run(1, step_ms=6 * HOUR_MS)
+    team.run(6)
+    rows = [row[1:] for row in list_rows(team)]
+    assert {(name, "done") for name in ("lead", "ann", "bob")} == set(rows)
+    assert (team.list_texts("ann")[-1], team.list_texts("bob")[-1]) == (
+        ["Clean the flat."],
+        ["Inspect it."],
+    )
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ({"to": "ann", "kind": "offer"}, UsageError),
+        ({"to": "ann", "kind": "note", "after": "abcdabcd"}, UsageError),
+        ({"to": "all", "after": "abcdabcd"}, UsageError),
+        ({"to": "ann", "after": "abcdabcd"}, NotFoundError),
+    ],
+)
+def test_tool_sends_nothing_if_its_conditions_are_invalid(
+    make_squad: MakeSquad, arguments: dict[str, Any], error: type[SomaError]
+) -> None:
+    def plan(turn: Turn) -> str:
+        with pytest.raises(error):
+            list(turn_tools.send_message(turn.peer, text="Clean the flat.", **arguments))
+        return "Refused."
+
+    team = make_squad(lead=plan)
+    request_id = ask(team, "lead")
+    team.run(2)
+    assert list_rows(team) == [(request_id, "lead", "done")]
+
+
+@pytest.mark.parametrize("is_offer", [False, True])
+def test_owners_reply_to_an_agents_child_is_refused(make_squad: MakeSquad, is_offer: bool) -> None:
+    """REQUEST-3."""
+    team = make_squad(lead=lambda turn: turn.ask("crew", "Clean it.", is_offer=is_offer))
+    pause_agent(team["bob"])
+    team.functions["ann"] = lambda turn: turn.ask("core", "When?")
+    parent_id = ask(team, "lead")
+    team.run(3)
+    [wait] = find_request(team["core"], parent_id).waiting_for
+    with pytest.raises(UsageError):
+        team.api().reply(wait.id, "And the oven.")
+    assert len(list_rows(team)) == 2
