@@ -376,3 +376,31 @@ def test_only_its_requester_has_an_agent_cancel_a_request(make_team, sender, sta
     team.api(sender).send("clerk", "Forget that refund.", kind="question")
     team.run(3)
     assert get_state(team, request_id)[0] == state
+
+
+def test_tool_shows_retries_and_cancels_a_child(make_team) -> None:
+    """REQUEST-9."""
+
+    def lead(turn: Turn) -> str | None:
+        if not turn.messages or turn.messages[0].sender != OWNER:
+            return "NO_REPLY"
+        action: Any = turn.messages[0].text
+        if action == "Work.":
+            return delegate(turn)
+        [child] = [request for request in turn.list_requests() if request.agent == "clerk"]
+        assert child.id in "\n".join(requests_tool(turn.peer, "show", child.id[:8]))
+        with pytest.raises(UsageError):
+            list(requests_tool(turn.peer, action))
+        return "\n".join(requests_tool(turn.peer, action, child.id[:8]))
+
+    team = make_team(lead=lead, clerk=fail)
+    Service(team)
+    ask(team, to="lead")
+    team.run(MAX_FAILURES + 2, HOUR_MS)
+    [child] = team.api().list_requests("clerk")
+    assert child.state == "failed"
+    team.functions["clerk"] = refund
+    for action, state in (("retry", ("waiting", "approval")), ("cancel", ("cancelled",))):
+        ask(team, action, to="lead")
+        team.run(3)
+        assert get_state(team, child.id) == state

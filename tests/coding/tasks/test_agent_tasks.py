@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -480,3 +481,24 @@ def test_agent_cannot_add_to_a_task_that_needs_an_approval(team: Team) -> None:
     task_id = add(team, "Delete the old invoices", risky=True)
     error = act(team, lambda turn: operations.tell_task(turn.peer.local, task_id, "And the new."))
     assert isinstance(error, HumanNeededError)
+
+
+def test_tool_shows_adds_to_and_cancels_a_task(team: Team, tmp_path, monkeypatch) -> None:
+    task_id = add(team, "Count the invoices")
+
+    def manage(turn: Turn) -> str:
+        (tmp_path / "turn.json").write_bytes(turn.briefing.encode())
+        with monkeypatch.context() as patch:
+            patch.setenv(TURN_VARIABLE, str(tmp_path / "turn.json"))
+            tool = partial(turn_tools.manage_task, team.api(AGENT), task_id[:8])
+            shown = "\n".join(tool())
+            with pytest.raises(UsageError):
+                list(tool("tell"))
+            list(tool("tell", "Only those of May"))
+            list(tool("cancel"))
+        return shown
+
+    assert "Count the invoices" in act(team, manage)
+    [task] = list_tasks(team)
+    assert task.state == "cancelled"
+    assert [note.text for note in homes.list_task_notes(team[OWNER], task)] == ["Only those of May"]
