@@ -204,6 +204,7 @@ def build_undo_page(peer: Peer, request: PageRequest) -> Page:
     values = {
         "name": name,
         "plan": plan,
+        "request_id": turn.request_id,
         "digest": _hash_plan(plan),
         "steps": undo.list_steps(plan),
         "warnings": list(undo.list_warnings(plan)),

@@ -236,6 +236,8 @@ def test_dashboard_applies_only_the_undo_that_it_has_shown(clerk: Clerk) -> None
     def show() -> str:
         return str(re.findall(r'name="digest" value="(\w+)"', web.get(path))[0])
 
+    [link] = re.findall(r'href="(/requests/[^"]+)"', web.get(path))
+    web.get(link)
     (clerk.directory / "b.txt").rename(clerk.directory / "c.txt")
     without_b = show()
     (clerk.directory / "c.txt").rename(clerk.directory / "b.txt")
