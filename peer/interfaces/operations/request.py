@@ -21,6 +21,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import truncate_line, wrap_line
 from peer.interfaces.operation import Note, Result, operation
 from peer.interfaces.parameters import Id, Param
+from peer.interfaces.views.requests import group_by_goal
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, TimedOutError
 
@@ -204,29 +205,14 @@ def _quote_for_agent(peer: LocalPeer, lines: Iterator[str]) -> Iterator[str]:
 
 def _format_board(requests: Sequence[RequestSummary]) -> Iterator[str]:
     """Yield the requests by goal, each child below its parent."""
-    goals = sorted({request.goal or "" for request in requests}, key=lambda goal: (not goal, goal))
-    for goal in goals:
-        group = [request for request in requests if (request.goal or "") == goal]
-        if goals != [""]:
-            yield output.bold(f"Goal {output.sanitize_line(goal)}" if goal else "Without a goal")
-        for depth, request in _walk(group):
-            yield from _format_entry(request, "  " * min(depth, _MAX_DEPTH))
-
-
-def _walk(requests: Sequence[RequestSummary]) -> Iterator[tuple[int, RequestSummary]]:
-    """Yield each request once with its depth, even if another machine has forged a cycle."""
-    ids = {request.id for request in requests}
-    children: dict[str | None, list[RequestSummary]] = {}
-    for request in requests:
-        children.setdefault(request.parent, []).append(request)
-    seen = set()
-    stack = [(0, each) for each in sorted(requests, key=lambda each: each.parent in ids)][::-1]
-    while stack:
-        depth, request = stack.pop()
-        if (request.agent, request.id) not in seen:
-            seen.add((request.agent, request.id))
-            yield depth, request
-            stack += [(depth + 1, child) for child in reversed(children.get(request.id, ()))]
+    for group in group_by_goal(requests):
+        if group.goal or group.request_count < len(requests):
+            name = f"Goal {output.sanitize_line(group.goal)}" if group.goal else "Without a goal"
+            cost = f"{format_usd(group.cost)}, " if group.cost else ""
+            yield f"{output.bold(name)}: {cost}last progress {format_minute(group.updated_at)} UTC"
+        for node in group.nodes:
+            for depth, request in node.walk():
+                yield from _format_entry(request, "  " * min(depth, _MAX_DEPTH))
 
 
 def _format_entry(request: RequestSummary, indent: str) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Arrange the board's requests for the dashboard and the chats: under parents, and by goal."""
+"""Arrange the board's requests for every interface: under parents, and by goal."""
 
 from __future__ import annotations
 

@@ -15,6 +15,7 @@ from peer.agents.requests.submission import take
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.bus.mail.send import send_items
 from peer.interfaces.mcp import turn_tools
+from peer.interfaces.operations.request import list_requests
 from peer.interfaces.operations.send import send
 from peer.membership.stewards.charters import add_goal
 from peer.membership.stewards.squads import update_squad
@@ -348,6 +349,10 @@ def test_new_goal_wakes_one_agent_whose_requests_serve_it(make_squad: MakeSquad)
     board = load_board(team["core"], goal="grow", include_finished=True)
     assert [(row.agent, row.state) for row in board.requests] == [("lead", "done"), ("ann", "done")]
     assert count_turns(team) == [1, 0]
+    homes.change_turn(team["ann"], 1, micro_usd=250_000)
+    heading, parent, child = list_requests.run(team["core"], {"include_finished": True}).lines
+    assert ("grow" in heading, "$0.25" in heading) == (True, True)
+    assert [parent[:8], child[:10]] == [board.requests[0].id[:8], f"  {board.requests[1].id[:8]}"]
 
 
 def test_cancellation_reaches_the_agent_to_which_a_question_to_all_was_routed(make_team) -> None:
