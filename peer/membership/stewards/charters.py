@@ -1,7 +1,7 @@
 """List the effective charters, and build and sign new versions of them.
 
 A new version is always based on the newest one in the shared folder or the steward's archive. A
-goal id is never reused for a different goal, because announcements refer to goals by id.
+goal id is never reused for a different goal, because requests refer to goals by id.
 """
 
 from __future__ import annotations
@@ -190,7 +190,7 @@ def add_goal(signing: SigningSession, scope: str, goal_id: str, text: str) -> tu
     if existing is not None and existing.text != text:
         raise UsageError(
             f"the id {goal_id} already belongs to the {existing.state} goal "
-            f"{' '.join(existing.text.split())[:80]!r}; choose another id, because announcements "
+            f"{' '.join(existing.text.split())[:80]!r}; choose another id, because requests "
             "refer to goals by id"
         )
     if existing is None and len(goals) >= limits.goals_max:
