@@ -23,7 +23,7 @@ from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import UserDecision
 
-MAX_APPROVAL_CHARS = 16_000  # A request has only the start of a longer call.
+MAX_APPROVAL_CHARS = 16_000  # An approval has only the start of a longer call.
 _MAX_HEADING_CHARS = 200
 _TAG = re.compile(
     r"\[(?:(?P<command>/\w+ \w{8}) TEXT|(?P<author>[\w.-]+) #(?P<id>\w{8})"
@@ -119,7 +119,7 @@ def _attach_files(bot: Bot, message: OutgoingMessage, source: Notification) -> O
 
 
 def _format_approval(notification: Notification) -> OutgoingMessage:
-    """Show a request literally, with a button to approve it only if all of it is visible."""
+    """Show an approval literally, with a button to approve it only if all of it is visible."""
     request = notification.approval
     header = f"[approval for {notification.agent}]" if notification.agent else "[approval]"
     text = "\n".join(map(sanitize_text, notification.text.split("\n")))
@@ -148,7 +148,7 @@ def _encode_decision(request: Approval, verdict: str) -> str:
 
 
 def parse_decision(button_data: str) -> tuple[str, UserDecision] | None:
-    """Return the `hash_name` of a request's host and the decision, or None for another button.
+    """Return the `hash_name` of an approval's host and the decision, or None for another button.
 
     Raises:
         RuleError: The digest is malformed.

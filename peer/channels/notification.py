@@ -50,7 +50,7 @@ class Notification(NamedTuple):
         agent: The name of the user's agent that wrote the message or asks for the approval.
         message_id: The full ID of the message that it reports, if any.
         files: That message's attachments, which `text` does not mention.
-        approval: The request that it reports, if the user can decide it. `text` has all of it.
+        approval: The approval that it reports, if the user can decide it. `text` has all of it.
         recipient: The name of the machine to which the message is addressed, if there is one.
         is_question: Whether the message is a question.
         at_ms: The Unix time of an event, or 0 for a condition. A target that was added later does

@@ -52,7 +52,7 @@ class Progress(NamedTuple):
         retry_at_ms: The Unix time before which the service wants no reply.
         agent: The agent to which the user last wrote.
         last_messages: The ID of each agent's last unanswered message at that time.
-        decided: The latest requests that buttons have decided, each as its ID and time.
+        decided: The latest approvals that buttons have decided, each as its ID and time.
     """
 
     cursor: str = ""

@@ -222,10 +222,10 @@ class ControlOutcome(NamedTuple):
     Attributes:
         name: The agent's name.
         machine: The name of its host.
-        is_confirmed: Whether the agent has answered the request.
+        is_confirmed: Whether the agent has answered the order.
         text: A sentence for the user, which names the agent. Another machine may have written it.
-        is_applied: Whether the request has taken effect. It has not if there was nothing to cancel.
-        request_id: The id of the request to another machine, if one was sent.
+        is_applied: Whether the order has taken effect. It has not if there was nothing to cancel.
+        order_id: The id of the order to another machine, if one was sent.
     """
 
     name: str
@@ -233,7 +233,7 @@ class ControlOutcome(NamedTuple):
     is_confirmed: bool
     text: str
     is_applied: bool = False
-    request_id: str = ""
+    order_id: str = ""
 
 
 def control_agents(
@@ -242,7 +242,7 @@ def control_agents(
     """Pause or resume some of the user's agents, or cancel their turns, on whichever machine.
 
     Local agents come first, and need no shared folder. Other machines get
-    `CONFIRMATION_TIMEOUT_MS` to confirm; an unconfirmed request takes effect when it arrives.
+    `CONFIRMATION_TIMEOUT_MS` to confirm; an unconfirmed order takes effect when it arrives.
 
     Args:
         host: The peer of the user's machine.
@@ -271,7 +271,7 @@ def control_agents(
     reachable = {agent.name for agent in agents if agent.state != "offline"}
     deadline_ms = host.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS
     for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
-        awaited = {entry.name for entry in outcomes if entry.request_id and not entry.is_confirmed}
+        awaited = {entry.name for entry in outcomes if entry.order_id and not entry.is_confirmed}
         if not awaited & reachable or host.clock.monotonic_ms() >= deadline_ms:
             break
         sleep_ms(_POLL_INTERVAL_MS)
@@ -293,11 +293,11 @@ def _request_control(host: LocalPeer, agent: AgentSummary, action: ControlAction
     except SomaError as error:
         return ControlOutcome(name, machine, False, f"cannot {action} {name}: {error}")
     text = f"{name} has not confirmed the order to {action}, which applies once {machine} gets it"
-    return ControlOutcome(name, machine, False, text, request_id=sent.ids[0])
+    return ControlOutcome(name, machine, False, text, order_id=sent.ids[0])
 
 
 def _add_result(host: LocalPeer, outcome: ControlOutcome) -> ControlOutcome:
-    for reply in host.home.messages.list_thread(outcome.request_id) if outcome.request_id else ():
+    for reply in host.home.messages.list_thread(outcome.order_id) if outcome.order_id else ():
         if reply.author == host.full_address(outcome.name) and reply.understood:
             result = load_stored_item(reply.data, understood=True).body
             if isinstance(result, ControlResult):

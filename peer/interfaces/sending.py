@@ -105,7 +105,7 @@ def describe_delivery(sent: Sent) -> str:
 
 
 def _describe_held(sent: Sent) -> str:
-    """Tell the user which requests need a steward's approval."""
+    """Tell the user which items need a steward's approval."""
     short_ids = [request_id[:ID_CHARS] for request_id in sent.waiting]
     if len(short_ids) == 1:
         return f"a steward has to approve this first, with `peer steward approve {short_ids[0]}`"

@@ -1,6 +1,6 @@
 """Ask the owner about held and unknown calls, and report connections that do not work.
 
-A request is stored in the home of the agent's host, as which the user runs `peer approve`. The
+An approval is stored in the home of the agent's host, as which the user runs `peer approve`. The
 decision is stored with the call, so that it goes when the agent is removed.
 """
 
@@ -214,7 +214,7 @@ class CallApprovals(ApprovalKind):
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield a request for each held or unknown call, and each approval for good."""
+        """Yield an approval for each held or unknown call, and each approval for good."""
         return (request for _, _, request in self._list_subjects())
 
     def decide(self, approval: Approval) -> None:

@@ -1,6 +1,6 @@
 """Tell the owner about routines, and ask for the approval of those that an agent has set.
 
-The request is stored in the home of the agent's host, as which the user runs `peer approve`.
+The approval is stored in the home of the agent's host, as which the user runs `peer approve`.
 """
 
 from __future__ import annotations
@@ -68,13 +68,13 @@ class RoutineApprovals(ApprovalKind):
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield a request for each routine that waits for one, or that the user has approved."""
+        """Yield an approval for each routine that waits for one, or that the user has approved."""
         for _, routine, request in self._list_subjects():
             if not routine.is_approved or request.state != "open":
                 yield request
 
     def decide(self, approval: Approval) -> None:
-        """Start or remove the routine. A request that outlives that is withdrawn by a tick."""
+        """Start or remove the routine. An approval that outlives that is withdrawn by a tick."""
         for agent, routine, request in self._list_subjects():
             if request.id != approval.id:
                 continue

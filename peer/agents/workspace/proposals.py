@@ -1,7 +1,7 @@
 """Let an agent propose a change to its instructions, and apply it once the owner has approved it.
 
-The owner is always shown the diff against the present file, and the request's ID covers that
-version. After any change of the file, the old ID is refused and a new request takes its place.
+The owner is always shown the diff against the present file, and the approval's ID covers that
+version. After any change of the file, the old ID is refused and a new approval takes its place.
 
 An approval stores the digests of the file before and after the change. The file is then replaced
 in one step, so after a kill its digest tells whether that has happened (PROPOSE-3). It is written
@@ -137,7 +137,7 @@ def _save(agent: LocalPeer, row: Approval, state: str, reason: str = "", **detai
 
 
 def _build_approval(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval:
-    """Return the request for a proposal, with its diff against the present file."""
+    """Return the approval for a proposal, with its diff against the present file."""
     diff, versions, obstacle = row.text, [], ""
     try:
         plan = plan_edit(load_agent_config(agent.home).directory, Edit(*row.details["edit"]))
@@ -164,7 +164,7 @@ class ProposalApprovals(ApprovalKind):
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield a request for each waiting proposal."""
+        """Yield an approval for each waiting proposal."""
         return (approval for _, _, approval in self._list_subjects())
 
     def decide(self, approval: Approval) -> None:

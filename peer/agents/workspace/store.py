@@ -4,7 +4,7 @@
     waiting  --deny----->  denied
     approved --the file has changed, or cannot be written-->  waiting
 
-None is `open`, because the request to the owner is a row in the host's database. That row is
+None is `open`, because the owner's approval is a row in the host's database. That row is
 derived from this one, so a proposal follows its agent to another machine.
 
 The `details` of a row have the `edit`, the `turn` that proposed it, the number of `failures`, the

@@ -1,6 +1,6 @@
-"""Let the user decide a request on any of their machines (ASK-21, ASK-22).
+"""Let the user decide an approval on any of their machines (ASK-21, ASK-22).
 
-The *host* of a request is the machine that stores it. It sends each open request of a shared kind
+The *host* of an approval is the machine that stores it. It sends each open one of a shared kind
 to the user's other machines, and tells them whenever the set of open ones changes. They list the
 copies as the kind `remote`. A decision travels back as an item that the user has written in person.
 
@@ -55,7 +55,7 @@ _SENT = "sent"  # The state of a copy whose decision is on its way.
 
 
 class RemoteApprovals(ApprovalKind):
-    """The copies of the requests that are open on the user's other machines."""
+    """The copies of the approvals that are open on the user's other machines."""
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield the copies whose host is still one of the user's machines."""
@@ -80,7 +80,7 @@ class RemoteApprovals(ApprovalKind):
             )
 
     def decide(self, approval: Approval) -> None:
-        """Send the decision to the request's host."""
+        """Send the decision to the approval's host."""
         store = self.peer.home[ApprovalStore]
         is_approved = approval.state == "approved"
 
@@ -107,20 +107,20 @@ class RemoteApprovals(ApprovalKind):
 def decide_shown_approval(
     peer: LocalPeer, host: str, decision: UserDecision, in_transaction: Callable[[], None]
 ) -> Approval | None:
-    """Decide a shared request that the user has read elsewhere, even if no copy has arrived here.
+    """Decide a shared approval that the user has read elsewhere, even if no copy has arrived here.
 
     Args:
         peer: The local peer.
-        host: The name of the request's host, which is this or another of the user's machines.
-        decision: The decision, which the host compares with its open requests.
+        host: The name of the approval's host, which is this or another of the user's machines.
+        decision: The decision, which the host compares with its open approvals.
         in_transaction: Called in the transaction that queues the decision for another machine.
 
     Returns:
-        The decided request, or None if the decision is on its way to another machine.
+        The decided approval, or None if the decision is on its way to another machine.
 
     Raises:
         HumanNeededError: The caller is an agent.
-        NotFoundError: The request is known not to wait any more.
+        NotFoundError: The approval is known not to wait any more.
         UsageError: It can only be denied, or applying the decision has failed.
     """
     require_user(peer.caller, "decide an approval")
@@ -157,7 +157,7 @@ def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
 
 
 def _list_shared_approvals(peer: LocalPeer) -> list[Approval]:
-    """Return the oldest of the local requests that are open and shared."""
+    """Return the oldest of the local approvals that are open and shared."""
     asked = peer.home[ApprovalStore].list_open("user")
     kinds = [load_kind(peer, name) for name in sorted({row.kind for row in asked})]
     current = {
@@ -205,7 +205,7 @@ def _make_stamp(context: object, approval: Approval) -> str:
 def _send_approvals(
     peer: LocalPeer, name: str, key: str, new: Sequence[Approval], open_ids: Sequence[str]
 ) -> None:
-    """Queue one message for each new request, or else one with only the IDs."""
+    """Queue one message for each new approval, or else one with only the IDs."""
     address = peer.full_address(name)
     pairwise_key = derive_pairwise_key(derive_decryption_key(peer.signer), key)
     described: list[OpenApproval | None] = [*map(_describe_approval, new)]
@@ -244,7 +244,7 @@ def _build_context(peer: LocalPeer, author: str, recipient: str) -> bytes:
 
 
 def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
-    """Store another machine's requests or decision, or return the problem. Needs a transaction."""
+    """Store another machine's approvals or decision, or return the problem. Needs a transaction."""
     name = peer.short_name(item.head.author)
     key = peer.home.messages.get(item.id).key
     refusal = f"message {item.id[:8]} about approvals is refused: "
@@ -329,7 +329,7 @@ def apply_received_decisions(peer: LocalPeer) -> None:
                 noun = "approval" if decision.is_approved else "denial"
                 text = f"Your {noun} of {decision.id} had no effect: {failure}."
                 send_update(peer, peer.full_address(entry["from"]), Note(text=text))
-                # That machine gets all open requests again, which corrects its copies.
+                # That machine gets all open approvals again, which corrects its copies.
                 peer.home.state.put(state_keys.SHARED_APPROVALS[entry["from"]], "outdated")
 
 

@@ -1,4 +1,4 @@
-"""Apply the press of a button: the choice of an agent, or the decision about one request."""
+"""Apply the press of a button: the choice of an agent, or the decision about one approval."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import UserDecision
 
-_MAX_REMEMBERED_DECISIONS = 50  # The request's host refuses an older one.
+_MAX_REMEMBERED_DECISIONS = 50  # The approval's host refuses an older one.
 
 
 def handle_press(chat: Chat, button_data: str, outcome: Outcome) -> None:

@@ -175,7 +175,7 @@ def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
             chat.save(drafts=kept)
             lines.append(f"Discarded {format_count(count, 'unsent message')}.")
         lines.append("Only /pause keeps routines and mail from starting turns.")
-    if action == "pause" and any(each.is_applied or each.request_id for each in outcomes):
+    if action == "pause" and any(each.is_applied or each.order_id for each in outcomes):
         lines.append("Continue with /resume.")
     if action != "resume" and not names:
         lines += filter(None, (hooks.describe_work(chat.peer) for hooks in list_hooks(ChatHooks)))

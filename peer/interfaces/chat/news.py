@@ -154,7 +154,7 @@ def _list_shared_approvals(peer: LocalPeer) -> Iterator[Approval]:
 
 
 def _describe_approval(peer: LocalPeer, item: ActionItem, request: Approval | None) -> Notification:
-    """Show all of a request that any of the user's machines can decide (ASK-21)."""
+    """Show all of an approval that any of the user's machines can decide (ASK-21)."""
     entry = build_item_notification(item)
     asker = peer.full_address(item.sender or peer.name)
     if asker != peer.address and is_own_machine(peer, asker):

@@ -1,6 +1,6 @@
 """The conversation with an agent on any of its owner's machines, as a source for the view.
 
-Each poll reads the running turn's steps. The mail, the requests and the agent's state cost more,
+Each poll reads the running turn's steps. The mail, the approvals and the agent's state cost more,
 and are read when the host's database or the turn has changed, and otherwise once a second.
 """
 
@@ -58,7 +58,7 @@ def find_agent(host: LocalPeer, name: str) -> AgentSummary:
 
 
 class AgentConversation(Conversation):
-    """An agent's mail with its owner, its steps, its failures and its requests."""
+    """An agent's mail with its owner, its steps, its failures and its approvals."""
 
     def __init__(
         self, host: LocalPeer, agent: AgentSummary, watch: AgentWatch, *, has_editor: bool
@@ -86,7 +86,7 @@ class AgentConversation(Conversation):
         self._turns: list[TurnRecord] = []
         self._open_journals: set[int | None] = set()
         self._messages: list[Message] = []
-        self._requests: list[Approval] = []
+        self._approvals: list[Approval] = []
         # A command's output usually becomes its answer, so it stays out of the transcript.
         self._output: deque[tuple[int, str]] = deque(maxlen=_OUTPUT_LINES)
         self._next_fetch_ms = 0
@@ -96,7 +96,7 @@ class AgentConversation(Conversation):
         self._status = Status()
 
     def poll(self) -> Update:
-        """Return the new steps, messages and failures, and the open requests."""
+        """Return the new steps, messages and failures, and the open approvals."""
         live = self._watch.poll()
         for step in live.steps:
             text = self._last_step = one_line(step.text, _MAX_STEP_CHARS)
@@ -155,10 +155,10 @@ class AgentConversation(Conversation):
         self._next_fetch_ms = host.clock.monotonic_ms() + interval_ms
 
     def _list_approvals(self) -> list[Approval]:
-        self._requests = [
-            request for request in list_pending(self.host) if request.agent == self._name
+        self._approvals = [
+            approval for approval in list_pending(self.host) if approval.agent == self._name
         ]
-        return self._requests
+        return self._approvals
 
     def _load_turns(self) -> None:
         with open_agent_records(self.host, self._name) as agent:
@@ -316,7 +316,7 @@ class AgentConversation(Conversation):
             return False
         if turn.outcome == "failed":
             raise SomaError(f"turn {turn.id} has failed", self._suggest_log(turn.id))
-        if any(each.details.get("kind", each.kind) == CALL for each in self._requests):
+        if any(each.details.get("kind", each.kind) == CALL for each in self._approvals):
             raise HumanNeededError(f"{self._name} waits for your decision", "see `peer approve`")
         return bool(self._status.question)
 

@@ -67,7 +67,7 @@ class UserInput(NamedTuple):
 
 
 class _CommandCompleter(Completer):
-    """Completes commands and paths, but never the code of a request."""
+    """Completes commands and paths, but never the code of an approval."""
 
     def __init__(self, commands: Mapping[str, str]) -> None:
         self._commands = commands

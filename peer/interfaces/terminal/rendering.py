@@ -1,7 +1,7 @@
 """Render the parts of a conversation as lines for a terminal (TERM-1).
 
 Untrusted text is sanitized, wrapped and put behind a margin. Only this program writes in the first
-column, where the frame of a request is, so no message can look like a request.
+column, where the frame of an approval is, so no message can look like an approval.
 """
 
 from __future__ import annotations
@@ -89,10 +89,10 @@ def render_notice(text: str, columns: int | None) -> list[str]:
 
 
 def render_approval(request: Approval, code: str, columns: int | None) -> list[str]:
-    """Return all of a request in a frame, with the commands that decide it.
+    """Return all of an approval in a frame, with the commands that decide it.
 
     Args:
-        request: The open request.
+        request: The open approval.
         code: The argument of those commands, or "" to suggest `peer approve` instead.
         columns: The width of the terminal, or None.
     """

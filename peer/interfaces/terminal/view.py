@@ -3,7 +3,7 @@
 A `Conversation` is the source, such as an agent or a task. The view polls it for new entries, and
 confirms each only after it was written out.
 
-A request is decided with a random code, which is drawn when the request is printed and stands for
+An approval is decided with a random code, which is drawn when it is printed and stands for
 that content. Text that was typed ahead, or that an agent has suggested, cannot know it (TERM-2).
 """
 
@@ -100,11 +100,11 @@ class Entry(JsonModel):
 
 
 class Update(NamedTuple):
-    """The entries since the previous poll, the present status, and all open requests."""
+    """The entries since the previous poll, the present status, and all open approvals."""
 
     entries: Sequence[Entry]
     status: Status
-    requests: Sequence[Approval] = ()
+    approvals: Sequence[Approval] = ()
 
 
 class Conversation(ABC):
@@ -147,7 +147,7 @@ class Conversation(ABC):
         raise UsageError(f"this conversation cannot reply to {request.id}")
 
     def mark_shown(self, ids: Sequence[str]) -> None:  # noqa: B027 - optional for a subclass
-        """Record that the messages and requests with these IDs were written out."""
+        """Record that the messages and approvals with these IDs were written out."""
 
     def save_files(self, id: str, directory: str) -> list[str]:
         """Save the files of the entry with an ID in a directory, and return their paths."""
@@ -205,13 +205,13 @@ def _format_time(at: str) -> str:
 
 
 class _PipeView:
-    """Sends each line of stdin literally, and waits for its outcome. It decides no request."""
+    """Sends each line of stdin literally, and waits for its outcome. It decides no approval."""
 
     def __init__(self, conversation: Conversation, options: output.OutputOptions) -> None:
         self._conversation = conversation
         self._options = options
         self._unconfirmed: list[Entry] = []
-        self._request_ids: set[str] = set()
+        self._approval_ids: set[str] = set()
         self._warning = ""
         self._question = ""
         self._output: list[str] = []
@@ -257,10 +257,10 @@ class _PipeView:
                 columns = output.get_terminal_width(err=is_progress)
                 click.echo("\n".join(_render_entry(entry, hint, columns)), err=is_progress)
             self._confirm()
-        for request in update.requests:
-            if request.id not in self._request_ids:
-                self._request_ids.add(request.id)
-                lines = rendering.render_approval(request, "", output.get_terminal_width(err=True))
+        for approval in update.approvals:
+            if approval.id not in self._approval_ids:
+                self._approval_ids.add(approval.id)
+                lines = rendering.render_approval(approval, "", output.get_terminal_width(err=True))
                 click.echo("\n".join(lines), err=True)
         earlier_output, self._output = self._output, [*update.status.output]
         return bool(update.entries) or self._output != earlier_output
@@ -285,7 +285,7 @@ class _TerminalView:
         }
         self._editor = Editor(self._commands)
         self._status = Status()
-        self._requests: dict[str, Approval] = {}  # The open ones that were printed, by code.
+        self._approvals: dict[str, Approval] = {}  # The open ones that were printed, by code.
         self._used_codes: set[str] = set()
         self._paths: list[str] = []  # The files for the next message.
         self._file_ids: list[str] = []  # The entries that `/save` numbers from 1.
@@ -331,8 +331,10 @@ class _TerminalView:
         hints = [output.sanitize_line(self._status.hint)]
         if outage := self._host.home.problems.get_outage():
             hints = [output.sanitize_line(f"Messages wait: {show(self._host, outage.text)}")]
-        if self._requests:
-            hints.append(f"{format_count(len(self._requests), 'approval')} to decide: see /approve")
+        if self._approvals:
+            hints.append(
+                f"{format_count(len(self._approvals), 'approval')} to decide: see /approve"
+            )
         if self._paths:
             hints.append(f"Attached: {self._list_files()}")
         text = complete_hints(self._status.text)
@@ -347,16 +349,16 @@ class _TerminalView:
             if entry.attachments and entry.kind != "sent":
                 self._file_ids.append(entry.id)
             lines += _render_entry(entry, f"/save {len(self._file_ids)} [DIR]", columns)
-        current = {_identify(request): request for request in update.requests}
-        for code, request in list(self._requests.items()):
-            if current.pop(_identify(request), None) is None:
-                del self._requests[code]
+        current = {_identify(approval): approval for approval in update.approvals}
+        for code, approval in list(self._approvals.items()):
+            if current.pop(_identify(approval), None) is None:
+                del self._approvals[code]
                 text = f"approval {code} was decided elsewhere, withdrawn or changed"
                 lines += rendering.render_notice(text, columns)
-        for request in current.values():
-            self._requests[code := self._draw_code()] = request
-            lines += rendering.render_approval(request, code, columns)
-            ids.append(request.id)
+        for approval in current.values():
+            self._approvals[code := self._draw_code()] = approval
+            lines += rendering.render_approval(approval, code, columns)
+            ids.append(approval.id)
         if lines:
             self._editor.print_lines(lines)
             output.ensure_output_written()
@@ -452,11 +454,11 @@ class _TerminalView:
 
     def _decide(self, argument: str, *, approve: bool, always: bool = False) -> None:
         code, _, reason = argument.partition(" ")
-        if (shown := self._requests.get(code)) is None:
-            for each, request in self._requests.items():
-                lines = rendering.render_approval(request, each, self._editor.columns)
+        if (shown := self._approvals.get(code)) is None:
+            for each, approval in self._approvals.items():
+                lines = rendering.render_approval(approval, each, self._editor.columns)
                 self._editor.print_lines(lines)
-            remedy = "use a command from the frame" if self._requests else "no approval is open"
+            remedy = "use a command from the frame" if self._approvals else "no approval is open"
             raise UsageError("nothing was decided", remedy)
         if approve and reason:
             raise UsageError("an approval can have no condition", "remove the text, or use /deny")
@@ -464,7 +466,7 @@ class _TerminalView:
         if _identify(current) != _identify(shown):
             raise UsageError(f"approval {code} is no longer open, so nothing was decided")
         decided = decide(self._host, current, approve=approve, reason=reason, always=always)
-        del self._requests[code]
+        del self._approvals[code]
         outcome = [] if decided.state == "sent" else [decided.state]
         self._notify(f"approval {code}: {'; '.join([*outcome, *decided.notes])}")
 
@@ -472,9 +474,9 @@ class _TerminalView:
         self._editor.print_lines(rendering.render_notice(text, self._editor.columns))
 
 
-def _identify(request: Approval) -> tuple[str, ...]:
-    """Return the values that must be the same for a decision as when the request was shown."""
-    return request.id, request.digest, request.text, request.sender, request.at, request.state
+def _identify(approval: Approval) -> tuple[str, ...]:
+    """Return the values that must be the same for a decision as when the approval was shown."""
+    return approval.id, approval.digest, approval.text, approval.sender, approval.at, approval.state
 
 
 def _parse_path(text: str) -> str:

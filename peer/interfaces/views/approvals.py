@@ -28,7 +28,7 @@ def describe_approvals(peer: LocalPeer) -> list[Approval]:
 
 
 def list_approval_items(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield an item for each open request. An outgoing item's text stays out of notifications."""
+    """Yield an item for each open approval. An outgoing item's text stays out of notifications."""
     for approval in list_pending(peer):
         text = approval.summary
         if approval.kind != "item" and not peer.caller.is_agent:

@@ -87,9 +87,9 @@ class Status(JsonModel):
         agents: The user's agents on all machines, as in `peer agent list`.
         open_requests: The number of the user's requests that are neither done nor cancelled.
         failed_requests: The number of those that have failed.
-        awaiting_approval: The number of open requests for approval.
+        awaiting_approval: The number of open approvals.
         steward_summary: Informational lines about unconfirmed halts and escalation digests.
-        action_items: The problems, questions and requests to show to the user.
+        action_items: The problems, questions and approvals to show to the user.
         details: The fields that extensions add. They are at the top level of the JSON.
     """
 

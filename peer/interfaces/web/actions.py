@@ -47,18 +47,18 @@ def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
 
 
 def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
-    """Handle the form with which the user or a steward approves or denies a request.
+    """Handle the form with which the user or a steward gives or denies an approval.
 
     Args:
         peer: The local peer.
         form: The submitted fields, with a steward's passphrase and an optional reason.
-        id: The request's id. It is a hash, so the decision covers exactly the content shown.
+        id: The approval's id. It is a hash, so the decision covers exactly the content shown.
         decision: "approve" or "deny".
     """
     if decision not in ("approve", "deny"):
         raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
     next_path = choose_next_path(form.get("next", ""), "/")
-    if len(id) == ID_CHARS:  # A request to a steward has the longer ID of its item.
+    if len(id) == ID_CHARS:  # A steward's approval has the longer ID of its item.
         approve = decision == "approve"
         request = find_approval(peer.local, id)
         always = approve and bool(form.get("always"))

@@ -1,4 +1,4 @@
-"""Sign a steward's approval or denial of a request. `peer.trust.approvals.signed` applies it."""
+"""Sign a steward's decision on an approval. `peer.trust.approvals.signed` applies it."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def sign_decision(
     Raises:
         HumanNeededError: The caller is an agent.
         UsageError: The subject can only be denied.
-        SomaError: The request is invalid, was withdrawn, or was denied, which is final.
+        SomaError: The approval is invalid, was withdrawn, or was denied, which is final.
     """
     require_user(peer.caller, "decide an approval")
     if approve and request.obstacle:

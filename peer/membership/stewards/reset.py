@@ -6,7 +6,7 @@
 3. `sign_reset` publishes the copies under a new key, and then a root that names no other steward.
 
 The copies have no effect until that root does, so a reset applies all at once or not at all.
-Invitations, pools and the decisions on requests are not copied.
+Invitations, pools and the decisions on approvals are not copied.
 """
 
 from __future__ import annotations

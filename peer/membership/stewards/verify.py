@@ -69,11 +69,11 @@ def format_halt_row(halt: Order) -> Row:
 
 
 def describe_decision_signers(peer: LocalPeer, request_hash: str, address: str) -> str | None:
-    """Return a line naming the stewards who decided a request, or None if it is undecided.
+    """Return a line naming the stewards who decided an approval, or None if it is undecided.
 
     Args:
         peer: The local peer.
-        request_hash: The hash of the request.
+        request_hash: The hash of the approval.
         address: The full address of the peer that made it.
     """
     decision = get_authorization(peer).get_decision(request_hash, address)

@@ -42,7 +42,7 @@ def list_approvals(peer: LocalPeer) -> list[Approval]:
 
 
 def list_pending(peer: LocalPeer) -> list[Approval]:
-    """Return the open requests for which a person was asked. This loads only their kinds."""
+    """Return the open approvals for which a person was asked. This loads only their kinds."""
     asked = {(row.kind, row.subject) for row in peer.home[ApprovalStore].list_open("user")}
     approvals = list_signed_approvals(peer, only_open=True) + [
         approval
@@ -106,18 +106,18 @@ def decide(
     reason: str = "",
     always: bool = False,
 ) -> Approval:
-    """Approve or deny a request as the user, and return it with its new state.
+    """Give or deny an approval as the user, and return it with its new state.
 
     Args:
         peer: The local peer.
         approval: The result of `find_approval`.
         approve: False denies it, which also revokes an approval of its subject.
         reason: The explanation of a denial.
-        always: Approve for good all that the request's `details["lasting"]` describes.
+        always: Approve for good all that the approval's `details["lasting"]` describes.
 
     Raises:
         HumanNeededError: The caller is an agent.
-        UsageError: The request needs a steward's signature, can only be denied, or can only be
+        UsageError: The approval needs a steward's signature, can only be denied, or can only be
             approved once.
     """
     require_user(peer.caller, "decide an approval")

@@ -33,7 +33,7 @@ class ApprovalKind:
     """The subjects of one kind. A subclass overrides only the methods that it needs.
 
     Attributes:
-        is_shared: Whether the user's other machines also list and decide its open requests.
+        is_shared: Whether the user's other machines also list and decide its open approvals.
         warnings: The lines that `decide` has added, to be shown with the outcome.
     """
 
@@ -51,7 +51,7 @@ class ApprovalKind:
         """Apply the user's decision, outside a transaction.
 
         Args:
-            approval: The request, with the state `approved` or `denied`, the user's reason, and
+            approval: The approval, with the state `approved` or `denied`, the user's reason, and
                 `is_lasting` if the approval is for good.
         """
         store_decision(self.peer, approval)
@@ -60,13 +60,13 @@ class ApprovalKind:
         """Start the processes that the user's decision has made useful."""
 
     def release(self, approval: Approval) -> None:
-        """Continue a subject whose request was withdrawn or signed. Called inside a transaction."""
+        """Continue a subject whose approval was withdrawn or signed. It needs a transaction."""
 
     def reject(self, approval: Approval, reason: str) -> None:
         """Fail a subject that no steward will approve. Called inside a transaction."""
 
     def is_waiting(self, approval: Approval) -> bool:
-        """Return whether the subject of a request to a steward still exists on this peer."""
+        """Return whether the subject of a steward's approval still exists on this peer."""
         return False
 
     def list_vetoable(self) -> Iterable[Approval]:
@@ -113,7 +113,7 @@ def build_approval(
     details: Row | None = None,
     agent: str = "",
 ) -> Approval:
-    """Return a request to the user, or the stored one for exactly this content, with its state.
+    """Return a new approval, or the stored one for exactly this content, with its state.
 
     Args:
         peer: The local peer.
@@ -124,7 +124,7 @@ def build_approval(
         content: Any JSON values besides `text` whose change needs a new decision.
         details: JSON values to store with the decision. `lasting` offers an approval for good,
             and says what that covers, such as "every POST /refunds to shop".
-        agent: The name of the agent that waits, whose chat and page then show the request.
+        agent: The name of the agent that waits, whose chat and page then show the approval.
     """
     id, digest = hash_content(kind, subject, text, content)
     at = format_timestamp(peer.clock.wall_ms())
@@ -134,7 +134,7 @@ def build_approval(
 
 
 def require_approval(peer: LocalPeer, approval: Approval) -> bool:
-    """Return whether the user has approved a request. If it is undecided, ask the user."""
+    """Return whether the user has given an approval. If it is undecided, ask the user."""
     store = peer.home[ApprovalStore]
     if approval.state == "open" and not store.select(id=approval.id, kind=approval.kind):
         with peer.home.db.atomic():
@@ -210,7 +210,7 @@ def format_id(approval: Approval) -> str:
 
 
 def suggest_decision(approval: Approval) -> str:
-    """Return the next step for an open request."""
+    """Return the next step for an open approval."""
     id = format_id(approval)
     if approval.decider == "user":
         return approval.obstacle or f"to approve it, run `peer approve {id}`"

@@ -1,6 +1,6 @@
-"""Describe the requests to stewards: a peer's own, and those that a steward's mailbox has received.
+"""Describe the stewards' approvals: a peer's own, and those that a steward's mailbox has received.
 
-The digest and the description are derived from the item inside a request, never from the request's
+The digest and the description are derived from the item inside a `request`, never from that one's
 own claims about it (ASK-8).
 """
 
@@ -29,7 +29,7 @@ _STANDARD_ATTACHMENT_FIELDS = frozenset(("name", "size", "sha256", "key"))
 
 
 def list_signed_approvals(peer: LocalPeer, *, only_open: bool = False) -> list[Approval]:
-    """Return the peer's own requests, then the received ones. `only_open` omits closed own ones."""
+    """Return the peer's own approvals, then received ones. `only_open` omits closed own ones."""
     store = peer.home[ApprovalStore]
     own = store.list_open() if only_open else store.select(decider="steward")
     approvals = [_describe_own(peer, approval) for approval in own]
@@ -92,7 +92,7 @@ def _add_decision(peer: LocalPeer, approval: Approval, author: str) -> Approval:
 
 
 def _add_content(peer: LocalPeer, approval: Approval, author: str, item: Item | None) -> Approval:
-    """Say exactly what a request would allow. An invalid, cancelled or erased one has no item."""
+    """Say exactly what an approval would allow. An invalid, cancelled or erased one has no item."""
     audience = approval.details["audience"]
     kind = get_policy_kind(item) if item else approval.details.get("policy_kind", "item")
     action = f"send this {kind} to {peer.short_name(audience)}"

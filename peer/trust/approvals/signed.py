@@ -7,10 +7,10 @@ releases it. Release, denial, expiry and rejection by a newer charter each happe
 transaction, which the caller opens unless a function says otherwise.
 
 Items that have not been written to a page yet are re-evaluated whenever a charter or a decision
-changes. A denial is final. If a request ends for any reason other than a decision or its deadline,
+changes. A denial is final. If an approval ends for any reason but a decision or its deadline,
 the stewards are told that it is withdrawn.
 
-A request has the ID of its item, and the kind `item`. A request of the kind `run` is held in the
+An approval has the ID of its item, and the kind `item`. One of the kind `run` is held in the
 same way but is never sent; its `ApprovalKind` learns the outcome. The `details` are the `audience`,
 the `effect` and `policy_kind` that the charter's `rule` matched, the wall-clock `deadline_ms` for
 stewards, the home's age `due_ms` at which it expires, and the `mailboxes` that were sent it.
@@ -67,7 +67,7 @@ def find_refusal_reason(peer: LocalPeer, item: Item) -> str | None:
 
 
 def is_approval_queue_full(peer: LocalPeer) -> bool:
-    """Return whether another request would exceed the limit on open ones."""
+    """Return whether another approval would exceed the limit on open ones."""
     return len(peer.home[ApprovalStore].list_open()) >= MAX_OPEN_APPROVALS
 
 
@@ -86,7 +86,7 @@ def hold_for_approval(
         item: The fully composed item.
         audience: The recipient's full address, or `ALL` for a broadcast.
         decision: The policy decision that requires approval.
-        subject: The name under which the caller finds the request again; by default the item's id.
+        subject: The name under which the caller finds the approval again; by default the item's id.
     """
     peer.home.sent.add([item], audience, peer.clock.wall_ms(), state="held")
     _create_approval(peer, item.id, item.data, audience, decision, subject or item.id)
@@ -100,7 +100,7 @@ def _create_approval(
     decision: PolicyDecision,
     subject: str,
 ) -> Approval:
-    """Store or reopen a request that expires after `APPROVAL_TTL_DAYS`."""
+    """Store or reopen an approval that expires after `APPROVAL_TTL_DAYS`."""
     now = peer.clock.wall_ms()
     ttl_ms = APPROVAL_TTL_DAYS * DAY_MS
     approval = Approval(
@@ -127,7 +127,7 @@ def _create_approval(
 
 
 def advance_approvals(peer: LocalPeer) -> None:
-    """Apply decisions, end obsolete requests and tell the stewards, in a transaction of its own."""
+    """Apply decisions, end obsolete approvals and tell the stewards, in its own transaction."""
     store = peer.home[ApprovalStore]
     has_problem = peer.home.problems.list_open("no_mailbox", "stale_approvals")
     if has_problem or have_rules_changed(peer) or store.list_open() or store.list_unreported():
@@ -139,7 +139,7 @@ def advance_approvals(peer: LocalPeer) -> None:
 
 
 def send_to_stewards(peer: LocalPeer) -> None:
-    """Queue each open request for every steward's mailbox that has not been sent it yet."""
+    """Queue each open approval for every steward's mailbox that has not been sent it yet."""
     auth = get_authorization(peer)
     approvals = peer.home[ApprovalStore].list_open()
     for approval in approvals:
@@ -165,7 +165,7 @@ def send_to_stewards(peer: LocalPeer) -> None:
 
 
 def _send_withdrawals(peer: LocalPeer) -> None:
-    """Tell the stewards which requests no longer need a decision (ASK-18)."""
+    """Tell the stewards which approvals no longer need a decision (ASK-18)."""
     for approval in peer.home[ApprovalStore].list_unreported():
         body = Escalation(
             key=f"request:{approval.details['audience']}:{approval.id}",
@@ -183,7 +183,7 @@ def _send_withdrawals(peer: LocalPeer) -> None:
 
 
 def _report_unanswered(peer: LocalPeer) -> None:
-    """Keep a problem open, which reminds the stewards, while a request is over a day old."""
+    """Keep a problem open, which reminds the stewards, while an approval is over a day old."""
     stale_ms = peer.age_ms + (APPROVAL_TTL_DAYS - 1) * DAY_MS
     approvals = filterfalse(_is_suspended, peer.home[ApprovalStore].list_open())
     _update_problem(
@@ -221,12 +221,12 @@ def apply_decisions(peer: LocalPeer) -> None:
 
 
 def _is_suspended(approval: Approval) -> bool:
-    """Return whether a request is for a task, while no installed part runs tasks (FORMAT-190)."""
+    """Return whether an approval is for a task, while no installed part runs tasks (FORMAT-190)."""
     return approval.kind == RUN_EFFECT and RUN_EFFECT not in list_kind_names()
 
 
 def expire_approvals(peer: LocalPeer) -> None:
-    """Apply new decisions, then end the requests that have timed out or become obsolete."""
+    """Apply new decisions, then end the approvals that have timed out or become obsolete."""
     apply_decisions(peer)
     for approval in filterfalse(_is_suspended, peer.home[ApprovalStore].list_open()):
         if not _close_if_obsolete(peer, approval) and approval.details["due_ms"] <= peer.age_ms:
@@ -263,26 +263,26 @@ def _apply_decision(peer: LocalPeer, approval: Approval) -> None:
 
 
 def close_approval(peer: LocalPeer, approval: Approval, state: str, reason: str = "") -> None:
-    """Give a request its final state, and drop its item unless it has already been sent."""
+    """Give an approval its final state, and drop its item unless it has already been sent."""
     peer.home[ApprovalStore].close(approval.id, state, reason)
     peer.home.outgoing.drop_item(approval.id)
 
 
 def forbid_approval(peer: LocalPeer, approval: Approval, rule: str) -> None:
-    """Drop the item or fail the task of a request that `rule` now forbids."""
+    """Drop the item or fail the task of an approval that `rule` now forbids."""
     close_approval(peer, approval, "forbidden", rule)
     _report_rejection(peer, approval, rule)
 
 
 def _close_if_obsolete(peer: LocalPeer, approval: Approval) -> bool:
-    """Withdraw an open request whose task, insight or recipient is gone; return whether it is."""
+    """Withdraw an open approval whose task, insight or recipient is gone; return whether it is."""
     audience = approval.details["audience"]
     if approval.kind == RUN_EFFECT:
         kind = load_kind(peer, approval.kind)
         if kind.is_waiting(approval):
             return False
         reason = "the task has ended or moved"
-        kind.release(approval)  # Retrying the task creates a new request.
+        kind.release(approval)  # Retrying the task creates a new approval.
     elif audience == ALL and peer.home.outgoing.is_superseded(approval.id):
         reason = "the insight was superseded"
     elif audience != ALL and is_former_member(peer, audience):
@@ -339,7 +339,7 @@ def reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
 def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
     """Return whether a steward has denied this item (ASK-1).
 
-    A home restored from a backup may have lost the request, but the denial still applies.
+    A home restored from a backup may have lost the approval, but the denial still applies.
     """
     digest = compute_approval_hash(
         peer.identity.network, peer.address, item.audience, item_hash(item.data)
@@ -349,7 +349,7 @@ def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
 
 
 def _report_rejection(peer: LocalPeer, approval: Approval, reason: str) -> None:
-    """Fail the task, or open a problem for the item, of a request that was not approved."""
+    """Fail the task, or open a problem for the item, of an approval that was not given."""
     if approval.kind == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
         load_kind(peer, approval.kind).reject(approval, reason)
         return

@@ -1,4 +1,4 @@
-"""Store the requests for approval, the decisions, and the digests that the user was shown."""
+"""Store the approvals, the decisions, and the digests that the user was shown."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _COLUMNS = (
 
 @record
 class Approval(JsonModel):
-    """A request for a person's decision, with its outcome.
+    """Something that a person must decide, with its outcome.
 
     Attributes:
         id: The argument of `peer approve`. It is derived from the content.
@@ -27,14 +27,14 @@ class Approval(JsonModel):
         summary: One generated line, which contains no remote text.
         text: The content that is shown. It is untrusted.
         decider: The person who may decide: this peer's `user`, or a `steward` with a signature.
-        state: `open`, `approved`, `denied` or `withdrawn`. A request to a steward can also be
+        state: `open`, `approved`, `denied` or `withdrawn`. A steward's approval can also be
             `expired`, `forbidden` by a newer charter, or `invalid`. A stored digest about which
-            no person has decided is `shown`. A copy of another machine's request is `sent` while
+            no person has decided is `shown`. A copy of another machine's approval is `sent` while
             the decision travels there.
         reason: The reason for that state.
-        at: The time of the request.
+        at: The time at which it was asked for.
         details: Further JSON values of its kind. `lasting` is a phrase that says what an approval
-            for good would cover. Without it, a request can only be approved once.
+            for good would cover. Without it, an approval holds only once.
         is_lasting: Whether the user has approved it for good. A denial that revokes such an
             approval has it too.
         sender: The peer that asks. This and the following attributes are not stored.
@@ -81,7 +81,7 @@ class ApprovalStore(Store):
         )
 
     def close(self, id: str, state: str, reason: str = "") -> None:
-        """Change the state of the request with an ID, if there is one."""
+        """Change the state of the approval with an ID, if there is one."""
         self._db.write("UPDATE approval SET state = ?, reason = ? WHERE id = ?", state, reason, id)
 
     def delete(self, **values: str) -> None:
@@ -93,18 +93,18 @@ class ApprovalStore(Store):
         return self._read(_match(values), *values.values(), is_cached="state" in values)
 
     def list_open(self, decider: str = "steward") -> list[Approval]:
-        """Return the requests that wait for a steward, or for the user."""
+        """Return the approvals that wait for a steward, or for the user."""
         return [approval for approval in self.select(state="open") if approval.decider == decider]
 
     def list_unsent(self) -> list[Approval]:
-        """Return the approved requests whose items are not in a page yet."""
+        """Return the given approvals whose items are not in a page yet."""
         return self._read(
             "state = 'approved' AND EXISTS"
             " (SELECT 1 FROM item WHERE item.id = approval.id AND item.state = 'waiting')"
         )
 
     def list_unreported(self) -> list[Approval]:
-        """Return the closed requests that a steward's mailbox still shows as open."""
+        """Return the closed approvals that a steward's mailbox still shows as open."""
         return self._read(
             "state IN ('withdrawn', 'forbidden') AND json_array_length(details, '$.mailboxes')"
         )

@@ -208,7 +208,7 @@ class Authorization:
         mailboxes: The names of the active steward mailboxes except the local peer, in roster order.
         active_members: The names of all members with an active key.
         policy: The rules of the charters that apply to the local peer.
-        decisions: The valid approvals and denials of every scope, by request hash. Use
+        decisions: The valid approvals and denials of every scope, by approval hash. Use
             `get_decision` to find the one that applies to a peer.
         next_pause_end_ms: The home's monotonic age at which the next pause ends, or None.
         next_lease_end_ms: The wall-clock time at which the next pool worker's lease ends, or None.
@@ -466,7 +466,7 @@ def _load_applicable_charters(
 
 
 def _load_valid_decisions(peer: LocalPeer, trust: Trust) -> dict[str, tuple[Decision, ...]]:
-    """Group all denials, and the approvals whose signers are still authorized, by request hash."""
+    """Group all denials, and the approvals whose signers are still authorized, by approval hash."""
     by_request: dict[str, list[Decision]] = {}
     for stored in peer.home.documents.list_by_type(DECISION):
         body = parse_readable_body(Decision, stored)

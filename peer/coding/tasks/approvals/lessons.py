@@ -19,7 +19,7 @@ class LessonApprovals(ApprovalKind):
     """The lessons that stay unpublished until the user has read and approved them."""
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield the request of each held lesson whose result is accepted."""
+        """Yield the approval of each held lesson whose result is accepted."""
         for lesson in self.peer.home[LessonStore].list_held():
             task = self.peer.home[TaskStore].get_by_row_id(lesson.task_row_id)
             yield build_lesson_approval(self.peer, task, lesson)

@@ -1,6 +1,6 @@
 """The approvals at which the user's own tasks stop: plans, results and an agent's permissions.
 
-A decision is a command to the task, like `peer task accept`, `reject` or `answer`. These requests
+A decision is a command to the task, like `peer task accept`, `reject` or `answer`. These approvals
 are states of their tasks, so the status shows them among the tasks' action items.
 """
 
@@ -34,7 +34,7 @@ _MAX_TITLE_CHARS = 70
 
 class _TaskApprovals(ApprovalKind):
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield the request of each task that waits for the user in this way."""
+        """Yield the approval of each task that waits for the user in this way."""
         store = self.peer.home[TaskStore]
         tasks = [*store.list_by_state(("review", "needs_input")), *store.list_checkable_results()]
         return filter(None, map(self._describe, filter(is_awaiting_user, tasks)))

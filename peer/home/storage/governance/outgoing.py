@@ -1,7 +1,7 @@
 """Hold, release and drop outgoing items as the charter demands.
 
 An item that awaits approval has the state `held` and is never put into a page. It becomes
-`waiting` only in the transaction that closes its request.
+`waiting` only in the transaction that closes its approval.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class OutgoingStore(Store):
     """Items that are in no page yet. Writes need a transaction."""
 
     def is_awaited(self, digest: str) -> bool:
-        """Return whether an open request waits for a decision about a digest."""
+        """Return whether an open approval waits for a decision about a digest."""
         sql = "SELECT 1 FROM approval WHERE state = 'open' AND digest = ?"
         return self._db.read_one(sql, digest) is not None
 

@@ -267,7 +267,7 @@ def _list_left_out(host: LocalPeer, action: ControlAction) -> list[str]:
 
 
 def _control_remote_agent(host: LocalPeer, name: str | None, action: ControlAction) -> str:
-    """Send a request to an agent of another machine and return its result, or else return ""."""
+    """Send an order to an agent of another machine and return its result, or else return ""."""
     agent = next((agent for agent in list_agents(host) if agent.name == name), None)
     # On the machine that an agent has left, a resume is meant to keep it, which is too late.
     if agent is None or agent.is_local or (agent.has_moved_away and action == "resume"):
@@ -276,7 +276,7 @@ def _control_remote_agent(host: LocalPeer, name: str | None, action: ControlActi
     text = output.sanitize_line(outcome.text)
     if outcome.is_applied:
         return text
-    if outcome.request_id and not outcome.is_confirmed:
+    if outcome.order_id and not outcome.is_confirmed:
         raise TimedOutError(text, "watch it with `peer agent list`")
     raise NotFoundError(text) if outcome.is_confirmed and action == "cancel" else SomaError(text)
 

@@ -1,4 +1,4 @@
-"""Decide requests, and manage the stewards: the people whose keys sign for a network."""
+"""Decide approvals, and manage the stewards: the people whose keys sign for a network."""
 
 from peer.interfaces.cli.groups import PackageGroup
 
