@@ -56,3 +56,15 @@ def test_other_member_cannot_cancel_the_owners_request(shop: Shop) -> None:
     shop.sync()
     assert show(shop, request_id)["state"] == "waiting"
     assert colleague("request", "list", "--json").json == []
+
+
+def test_command_takes_an_offer_once_its_requester_has_confirmed_the_claim(shop: Shop) -> None:
+    """ASSIGN-4."""
+    sent = shop.laptop("send", "all", "Who has the keys?", "--kind", "question", "--open", "--json")
+    [request_id] = sent.json["ids"]
+    shop.server("request", "take", request_id[:8], code=4)
+    shop.laptop("tick")
+    assert shop.server("request", "take", request_id[:8], "--json").json["state"] == "confirmed"
+    shop.server("message", "reply", request_id, "I have them.")
+    shop.laptop("tick")
+    assert show(shop, request_id)["state"] == "done"

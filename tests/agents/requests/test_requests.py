@@ -404,3 +404,37 @@ def test_tool_shows_retries_and_cancels_a_child(make_team) -> None:
         ask(team, action, to="lead")
         team.run(3)
         assert get_state(team, child.id) == state
+
+
+def test_agent_adds_to_its_child_and_gets_the_answer_to_that(make_team) -> None:
+    """REQUEST-3."""
+
+    def lead(turn: Turn) -> str | None:
+        if turn.messages[0].text == "Refund order 1.":
+            [child] = [each for each in turn.list_requests(include_finished=True) if each.parent]
+            turn.reply(child.id, "And order 2.")
+            return None
+        return delegate(turn)
+
+    team = make_team(lead=lead, clerk=lambda turn: turn.messages[0].text)
+    parent_id = ask(team, to="lead")
+    team.run(5)
+    [child] = team.api().list_requests("clerk", include_finished=True)
+    assert [briefing.request for briefing in team.briefings["clerk"]] == [child.id] * 2
+    assert (get_state(team, parent_id), team.read_inbox()) == (
+        ("done",),
+        [("answer", "And order 2.")],
+    )
+
+
+def test_parts_of_a_failed_batch_become_requests(make_team) -> None:
+    """REQUEST-1."""
+
+    def work(turn: Turn) -> str:
+        return fail(turn) if any(each.text == "Bad." for each in turn.messages) else "Done."
+
+    team = make_team(clerk=work)
+    good_id, bad_id = team.api().send("clerk", ["Good.", "Bad."]).ids
+    team.run(MAX_FAILURES + 3, HOUR_MS)
+    states = {each.id: each.state for each in team.api().list_requests(include_finished=True)}
+    assert states == {good_id: "done", bad_id: "failed"}
