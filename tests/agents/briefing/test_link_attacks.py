@@ -6,7 +6,8 @@ from contextlib import suppress
 
 import pytest
 
-from peer import Turn
+from peer import Peer, Turn
+from peer.agents.turn import run_turn_in_process
 from peer.bus.mail.erase import erase_item
 from peer.bus.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
@@ -123,7 +124,13 @@ def test_linked_text_that_is_mailed_to_a_teammate_reaches_it_but_no_session() ->
     team.publish("pia", FACT)
     team.take_turn("ada", "Hello", lambda turn: turn.send("ben", turn.briefing.insights[0]["text"]))
     ids: list[str] = []
-    team.take_turn("ben", "Hello", lambda turn: ids.append(turn.share(turn.messages[0].text)))
+    team.lab.tick("ben")
+    run_turn_in_process(
+        team.lab.peers["ben"],
+        lambda turn: ids.append(turn.share(turn.messages[0].text)),
+        Peer.from_local,
+    )
+    team.sync()
     user = team.lab.peers["core"]
     node = homes.get_node(user, ids[0])
     assert node is not None

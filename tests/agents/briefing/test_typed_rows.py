@@ -69,7 +69,7 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
         for row in rows:
             assert_both_accesses_agree(row)
         assert {type(row).__name__ for row in rows} == {
-            *("JournalAction", "JournalTurn", "QuotedMessage", "RecentTurn"),
+            *("JournalAction", "JournalTurn", "OpenRequest", "QuotedMessage", "RecentTurn"),
             *("RoutineStatus", "SearchResult", "SentItem", "Teammate", "TopicRecord"),
             *("TurnBudget", "TurnCause", "TurnInsight", "TurnMemory"),
         }

@@ -80,14 +80,13 @@ def test_only_output_starts_a_turn_and_a_paused_agent_polls_nothing(team, tmp_pa
     assert "\n| order 77" in team.prompts["books"][0]
 
 
-def test_condition_waits_until_its_last_event_is_served(team) -> None:
+def test_condition_keeps_running_while_its_events_wait(team) -> None:
     """ROUTINE-3."""
     team.functions["books"] = lambda turn: turn.ask(OWNER, "Refund it?")
     set_condition(team, "echo order 77")
     poll(team, 3)
-    assert team.list_texts("books") == [["order 77\n"]]
-    assert checks.list_due_checks(team["books"]) == []
-    assert "orders" in summarize_problems(team["books"])
+    assert team.list_texts("books") == [["order 77\n"]] * 3
+    assert summarize_problems(team["books"]) == ""
 
 
 def test_output_survives_a_kill_of_its_check(team, tmp_path: Path, monkeypatch) -> None:
