@@ -518,20 +518,26 @@ def _list_own_entries(peer: LocalPeer, turn: TurnRecord) -> list[JournalEntry]:
 
 def _list_calls(peer: LocalPeer, turn: TurnRecord) -> list[str]:
     entries = [entry for entry in _list_own_entries(peer, turn) if entry.kind == CALL]
-    return [
-        f"Call {one_line(entry.text, _LINE_CHARS)}."
-        f" Result: {one_line(entry.result or 'unknown', 2 * _LINE_CHARS)}"
-        for entry in entries[-MAX_ENTRIES:]
-    ]
+    return list(map(_describe_entry, entries[-MAX_ENTRIES:]))
+
+
+def _describe_entry(entry: JournalEntry) -> str:
+    return (
+        f"{'Call' if entry.kind == CALL else 'Action'} {one_line(entry.text, _LINE_CHARS)}."
+        f" Result: {one_line('unknown' if entry.result is None else entry.result, 2 * _LINE_CHARS)}"
+    )
 
 
 def _list_cancelled_actions(peer: LocalPeer, turn: TurnRecord) -> list[str] | None:
-    """Return the last actions of a cancelled turn, apart from items, or None for another turn."""
+    """Return the last further actions of a cancelled turn's journal, or None for another turn."""
     if all(entry.kind != CANCELLATION for entry in _list_own_entries(peer, turn)):
         return None
-    entries = peer.home[JournalStore].list_entries(turn.journal_id)
-    texts = [entry.text for entry in entries if entry.text]
-    return [one_line(text, _PARAGRAPH_CHARS) for text in texts[-MAX_ENTRIES:]]
+    entries = [
+        entry
+        for entry in peer.home[JournalStore].list_entries(turn.journal_id)
+        if entry.text and (entry.kind, entry.turn_id) != (CALL, turn.id)
+    ]
+    return list(map(_describe_entry, entries[-MAX_ENTRIES:]))
 
 
 def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[QuotedMessage]:

@@ -205,7 +205,7 @@ class RecentTurn(PastTurn):
         calls: One line about each of its last changing calls, with the outcome.
         is_continued: Whether the present turn continues it.
         routine: The name of its routine, or "".
-        cancelled: None, or if the owner has cancelled it, the texts of its last other actions.
+        cancelled: None, or if it was cancelled, its last other actions with their results.
     """
 
     received: Sequence[QuotedMessage]

@@ -32,7 +32,7 @@ from peer.agents.connections.store import CALL
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.definition.directory import find_notes
-from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
+from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN, is_silent
 from peer.agents.journal.descriptions import QuotedMessage, format_action
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
 from peer.agents.snapshots.changes import FileNotice
@@ -61,9 +61,7 @@ _TRIGGERS = {
     "watch": "found files",
     "manual": "was started by hand",
 }
-_OWN_ROUTINE_NOTICE = """\
-You wrote this note to yourself, so it has no authority beyond your own. Decide what it calls for, \
-and do that now:"""
+_OWN_ROUTINE_NOTICE = "You wrote this note to yourself, so it has no authority beyond your own."
 _OFFER_NOTICE = """\
 These requests are offered. If one suits your role, claim it by its ID with the action `take` \
 for requests. Do not start on it now: if you are the first, it wakes you as a new request."""
@@ -329,7 +327,10 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
     if run is not None:
         occasion = f"{_TRIGGERS[run['trigger']]} on {format_local_time(peer, run['due_at'])}"
         if run.set_by == "agent":
-            yield f"Your own {run.routine} {occasion}. {_OWN_ROUTINE_NOTICE}"
+            advice = "Decide what it calls for, and do that now:"
+            if run.is_continued:
+                advice = "You have acted on it in the turns below; do only what is still missing:"
+            yield f"Your own {run.routine} {occasion}. {_OWN_ROUTINE_NOTICE} {advice}"
             yield quote_untrusted(run.text)
         else:
             yield f"The routine {run.routine} {occasion}."
@@ -355,7 +356,7 @@ def _format_journal_turn(peer: LocalPeer, row: JournalTurn) -> str:
         origin = f"message {entry.id[:8]} from {entry.sender}" if entry.id else entry.sender
         lines += [f"- it served {origin}:", quote_untrusted(entry.text)]
     lines += _format_actions(row)
-    if row.summary and all(action.text != row.summary for action in row.actions):
+    if not is_silent(row.summary) and all(action.text != row.summary for action in row.actions):
         lines += ["- its summary:", quote_untrusted(row.summary)]
     if row.error:
         lines += ["- after that, the turn was cut off:", quote_untrusted(row.error)]
@@ -465,8 +466,8 @@ def _format_turn(peer: LocalPeer, row: RecentTurn) -> str:
     lines += row.calls
     state = row.outcome
     if row.cancelled is not None:
-        state = "cancelled by your owner, so do not carry on with it; its actions stand"
-        lines += [f"Done: {text}" for text in row.cancelled]
+        state = "cancelled, so do not carry on with it; nothing was undone"
+        lines += row.cancelled
     routine = f"routine {row.routine}, " if row.routine else ""
     heading = f"{format_local_time(peer, row.started_at)}, {routine}{state}:"
     received = [

@@ -41,7 +41,7 @@ def withdraw_call(agent: LocalPeer, id: str) -> StoredCall:
                 f"call {call.id[:8]} is approved or may have been made, so it cannot be withdrawn",
                 "check its result before you make another in its place",
             )
-        reason = f"you took it back in turn {turn.id}, so do not make it again"
+        reason = f"{agent.name} decided against it in turn {turn.id}"
         call = save_call(agent, call._replace(state="withdrawn", reason=reason))
         if call.journal_id == turn.journal_id:
             settle_call(agent, call)

@@ -94,7 +94,7 @@ def describe_actions(
 def format_action(row: JournalAction) -> str:
     """Return the heading of an action, which quotes no text."""
     if row.kind == CANCELLATION:
-        return "cancelled by the owner"
+        return "cancelled"
     if row.outcome not in (None, "unknown"):
         return f"{row.kind}, {row.outcome}"
     if row.id is None:

@@ -177,7 +177,7 @@ def _send_notice(agent: LocalPeer, request_id: str, message: StoredMessage) -> N
     is_owed = message.audience != ALL and not (message.auto or message.is_internal)  # AUTO-2.
     verdict = evaluate_policy(agent, Note.kind, message.author).verdict
     if is_owed and verdict not in ("approve", "forbidden"):
-        notice = Note(text=f"{agent.name} has cancelled this request.", is_cancellation=True)
+        notice = Note(text="This request was cancelled.", is_cancellation=True)
         report = prepare_report(agent, request_id, message.author)
         queue_reply(agent, message, notice, actions=report.build_list())
         report.record(agent)
@@ -193,7 +193,7 @@ def _report_remaining_calls(agent: LocalPeer, request_id: str) -> None:
             return  # The parent hands them up.
     report = prepare_report(agent, request_id, find_owner(agent))
     if report.has_changes:
-        text = f"{agent.name} has cancelled a request. These calls are not undone."
+        text = f"A request of {agent.name} was cancelled. These calls are not undone."
         queue_report(agent, request_id, report, text)
 
 

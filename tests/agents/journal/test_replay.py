@@ -192,7 +192,7 @@ def test_description_has_each_items_recipient_kind_and_fate(office: Office) -> N
 @pytest.mark.parametrize(
     ("fields", "heading"),
     [
-        ({"kind": CANCELLATION}, "cancelled by the owner"),
+        ({"kind": CANCELLATION}, "cancelled"),
         ({"kind": "call"}, "call"),
         (
             {"kind": "tool_call", "result": None},
