@@ -55,12 +55,14 @@ class Reader(NamedTuple):
         request: Its message, or None if it waits for a routine or a reminder.
         is_person: Whether a person reads it, who also gets the text of a turn that must continue.
         routine: The name of that routine or reminder.
+        thread: The conversation in which it has asked for the work that set the reminder.
     """
 
     address: str
     request: StoredMessage | None = None
     is_person: bool = True
     routine: str = ""
+    thread: str | None = None
 
     @property
     def question(self) -> StoredMessage | None:
@@ -76,7 +78,9 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
             return Reader(message.author, message, head.is_by_user)
     for cause in requests:
         if cause.reports_to_owner:
-            return Reader(find_owner(peer), routine=cause.routine)
+            owner, first = find_owner(peer), find_message(peer, cause.request_id)
+            thread = first.thread if first and first.author == owner else None
+            return Reader(owner, routine=cause.routine, thread=thread)
     for message in reversed(messages):
         head = load_readable_head(message)
         is_request = head and message.audience != ALL and not causes.is_passive(message, head)
@@ -332,7 +336,7 @@ def _send(
         [reader.address],
         [body],
         re=request.id if request else None,
-        thread=request.thread if request else None,
+        thread=request.thread if request else reader.thread,
         priority=FYI_PRIORITY if is_progress else 2,
         depth=(request.depth if request else 0) + 1 if is_automatic else 0,
         is_interim=is_progress,

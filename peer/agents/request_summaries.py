@@ -146,26 +146,15 @@ class SummaryStore(Store):
         )
         return [(str(row[0]), str(row[1]), str(row[2]), int(row[3])) for row in rows]
 
-    def list_asked_row_ids(self, address: str, limit: int) -> list[tuple[int, str]]:
-        """Return the row id and the id of the latest own questions to a peer, newest first."""
+    def match_sending_ids(self, prefix: str) -> list[str]:
+        """Return up to three requests that have sent a message whose id has a prefix."""
         rows = self._db.read(
-            "SELECT row_id, id FROM item WHERE is_local = 1 AND kind = 'question' AND audience = ?"
-            " ORDER BY row_id DESC LIMIT ?",
-            address,
-            limit,
+            "SELECT DISTINCT request_id FROM journal_entry JOIN turn ON turn.id = turn_id"
+            " WHERE kind IN ('item', 'notice') AND result BETWEEN ? AND ? LIMIT 3",
+            prefix,
+            f"{prefix}~",
         )
-        return [(int(row[0]), str(row[1])) for row in rows]
-
-    def list_unreceived_notes(self, address: str) -> list[int]:
-        """Return the row ids of the own notes to a peer that have no receipt."""
-        rows = self._db.read(
-            "SELECT row_id FROM item WHERE state = 'waiting' AND audience = ?1 AND kind = 'note'"
-            " UNION SELECT item.row_id FROM outgoing_page AS page CROSS JOIN item"
-            " USING (epoch, audience, seq) WHERE page.acknowledged_at IS NULL"
-            " AND page.audience = ?1 AND is_local = 1 AND kind = 'note' AND +item.state = 'paged'",
-            address,
-        )
-        return [int(row[0]) for row in rows]
+        return [str(row[0]) for row in rows]
 
     def list_ordered_ids(self, ids: Iterable[str]) -> set[str]:
         """Return the ids of the requests about which the peer has sent an order."""
@@ -179,8 +168,8 @@ def format_time(time_ms: int) -> str:
 
 
 def describe_wait(wait: Wait) -> str:
-    """Return the phrase of a wait, with the name or the short id of its subject."""
-    name = wait.id if wait.kind == "reminder" else wait.id[:8]
+    """Return the phrase of a wait, with as much of its subject's id as a command needs."""
+    name = wait.id if wait.kind in ("approval", "reminder") else wait.id[:8]
     return f"{wait.text} ({name})" if name else wait.text
 
 

@@ -24,6 +24,7 @@ from peer.agents.connections.states import (
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
+from peer.agents.turns.new_mail import find_joined_id, has_input, list_new_mail
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
@@ -153,7 +154,7 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appr
         agent=agent.name,
     )
     request_id = _find_request_id(agent, call)
-    return replace(request, notes=tuple(_list_notes(agent, call)), request=request_id)
+    return replace(request, notes=tuple(_list_notes(host, agent, call)), request=request_id)
 
 
 def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
@@ -162,13 +163,15 @@ def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
     return record.request_id if record else ""
 
 
-def _list_notes(agent: LocalPeer, call: StoredCall) -> Iterator[str]:
+def _list_notes(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Iterator[str]:
     """Yield the facts that the owner should know before deciding about a call."""
     if call.is_in_doubt:
         yield f"it may have taken effect; check in {call.connection}, and deny this if it has"
     elif call.reason:
         yield call.reason
-    if agent.home[CallStore].has_new_input(call):
+    new_mail, _ = list_new_mail(host, agent.address, partial(has_input, agent=agent))
+    joined_ids = {find_joined_id(message, agent) for message in new_mail} - {""}
+    if agent.home[CallStore].has_new_input(call) or _find_request_id(agent, call) in joined_ids:
         yield f"its request has newer input, which {agent.name} has yet to deal with"
     other = agent.home[CallStore].find(call.identical_id) if call.identical_id else None
     if other and (other.send_count or other.state in OPEN_STATES):

@@ -11,7 +11,6 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
-from itertools import takewhile
 from typing import NamedTuple
 
 from peer.agents.assignments.listings import is_visible
@@ -27,8 +26,10 @@ from peer.agents.request_summaries import (
     summarize_requests,
 )
 from peer.agents.requests.records import TeamRecords
-from peer.agents.turns.causes import is_passive, list_replies
+from peer.agents.runner.launcher import KILLED, find_dead_turn
+from peer.agents.turns.causes import list_replies
 from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.new_mail import MAX_NEW_MESSAGES, find_joined_id, has_input, list_new_mail
 from peer.agents.turns.senders import find_approval_id
 from peer.agents.turns.states import FINISHED_STATES, RequestState
 from peer.agents.turns.store import Request, TurnStore
@@ -37,7 +38,6 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.statistics import has_assignment
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
@@ -47,7 +47,6 @@ from soma_protocol.records import replace
 __all__ = ["Board", "RequestSummary", "Wait", "find_request", "load_board"]
 
 MIN_PREFIX_CHARS = 4
-MAX_UNSTORED = 500  # Of the questions to one agent.
 _MAX_GENERATIONS = 24
 
 
@@ -71,7 +70,8 @@ def load_board(
     """
 
     def select(peer: LocalPeer) -> list[str]:
-        return peer.home[SummaryStore].list_ids(include_finished=include_finished)
+        ids = peer.home[SummaryStore].list_ids(include_finished=include_finished)
+        return [*ids, *view.list_joined_ids(peer.name)]
 
     with _open_view(viewer) as view:
         requests = view.read_stored(select)
@@ -91,7 +91,7 @@ def load_board(
 
 
 def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
-    """Return the request whose id, or that of one of its inputs, begins with a prefix.
+    """Return the request whose id, or that of one of its messages, begins with a prefix.
 
     If several agents have it, as they do a critical alert, an open one is preferred.
 
@@ -102,10 +102,18 @@ def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
     prefix = prefix.strip().lower()
     if len(prefix) < MIN_PREFIX_CHARS:
         raise UsageError(f"give at least {MIN_PREFIX_CHARS} characters of the request's ID")
+
+    def select(peer: LocalPeer) -> list[str]:
+        return peer.home[SummaryStore].match_ids(prefix) or view.list_joined_ids(peer.name, prefix)
+
     with _open_view(viewer) as view:
-        matches = view.read_stored(lambda peer: peer.home[SummaryStore].match_ids(prefix))
+        matches = view.read_stored(select)
         assignments = view.read_assignments(lambda store: store.list_matching(prefix))
         unstored = [] if matches else view.find_unstored(prefix)
+        if not (matches or assignments or unstored):
+            matches = view.read_stored(
+                lambda peer: peer.home[SummaryStore].match_sending_ids(prefix)
+            )
         matches = view.complete(view.merge(matches, unstored, assignments))
     if len({request.id for request in matches}) > 1:
         raise UsageError(f"several requests begin with {prefix}", "give more of the ID")
@@ -147,6 +155,7 @@ class _View:
         self._records = records
         self._is_agent = is_agent_home(viewer.home)
         self._names = [name for name in records.agents if name != viewer.name]
+        self._new_mail: dict[str, list[tuple[StoredMessage, str | None]]] = {}
         self.gaps: dict[str, str] = {}
 
     def read_stored(self, select: Callable[[LocalPeer], Sequence[str]]) -> list[RequestSummary]:
@@ -168,7 +177,11 @@ class _View:
     def _read_agent(
         self, select: Callable[[LocalPeer], Sequence[str]], agent: LocalPeer
     ) -> list[RequestSummary]:
-        requests = summarize_requests(agent, select(agent))
+        joined_ids = self.list_joined_ids(agent.name)
+        requests = [
+            _anticipate_tick(agent, request, has_new_reply=request.id in joined_ids)
+            for request in summarize_requests(agent, select(agent))
+        ]
         if self._is_agent:
             started = [request for request in requests if request.sender == self._viewer.name]
             return [_hide_details(request) for request in started]
@@ -231,9 +244,9 @@ class _View:
                     describe(viewer) if is_own else self._records.read(request.agent, describe)
                 )
                 yield from unstored or ()
-        if not self._is_agent:
-            messages = [message for name in self._names for message in self._list_new_mail(name)]
-            yield from (self._describe_message(viewer, message) for message in messages)
+        for name in self._names:
+            mail = self._list_new_mail(name)
+            yield from (self._describe_message(viewer, each) for each, joined in mail if not joined)
 
     def _describe_asked(self, ids: Sequence[str], sender: LocalPeer) -> list[RequestSummary]:
         questions = sender.home.messages.get_many(ids).values()
@@ -244,28 +257,25 @@ class _View:
         ]
 
     def _is_stored(self, name: str, item_id: str) -> bool:
-        def find(agent: LocalPeer) -> bool:
-            return agent.home[TurnStore].find_cause("message", item_id) is not None
+        return bool(self._records.read(name, partial(has_input, item_id)))
 
-        return bool(self._records.read(name, find))
+    def _list_new_mail(self, name: str) -> list[tuple[StoredMessage, str | None]]:
+        """Return the user's messages that an agent lacks, each with the request that it joins."""
+        if name not in self._new_mail and not self._is_agent:
+            address = self._viewer.full_address(name)
+            messages, is_cut = list_new_mail(self._viewer, address, partial(self._is_stored, name))
+            if is_cut:
+                gap = f"Only the last {MAX_NEW_MESSAGES} questions to {name} are listed."
+                self.gaps.setdefault(name, gap)
+            self._new_mail[name] = [
+                (each, self._records.read(name, partial(find_joined_id, each))) for each in messages
+            ]
+        return self._new_mail.get(name, [])
 
-    def _list_new_mail(self, name: str) -> list[StoredMessage]:
-        """Return the user's questions after the last that an agent has, and unreceived notes."""
-        home, address = self._viewer.home, self._viewer.full_address(name)
-        asked = home[SummaryStore].list_asked_row_ids(address, MAX_UNSTORED)
-        new = list(takewhile(lambda row: not self._is_stored(name, row[1]), asked))
-        if len(new) == MAX_UNSTORED and name not in self.gaps:
-            self.gaps[name] = f"Only the last {MAX_UNSTORED} questions to {name} are listed."
-        unreceived = home[SummaryStore].list_unreceived_notes(address)
-        notes = [
-            message
-            for message in home.messages.get_by_row_ids(unreceived[-MAX_UNSTORED:])
-            if (head := load_readable_head(message)) and not is_passive(message, head)
-            if not self._is_stored(name, message.id)
-        ]
-        messages = [*home.messages.get_by_row_ids([row[0] for row in new]), *notes]
-        messages = [each for each in messages if not has_assignment(home.db, each.id)]
-        return [message for message in messages if message.has_content and not message.auto]
+    def list_joined_ids(self, name: str, prefix: str = "") -> list[str]:
+        """Return the requests of an agent that a new reply joins, if its id has a prefix."""
+        mail = self._list_new_mail(name)
+        return [joined for message, joined in mail if joined and message.id.startswith(prefix)]
 
     def find_unstored(self, prefix: str) -> list[RequestSummary]:
         """Return the visible message to an agent whose id has a prefix, as a request."""
@@ -370,6 +380,18 @@ class _View:
         else:
             reason = str(json.loads(neighbour.agent or "{}").get("reason") or "")
         return reason and f"{name} takes no turns: {reason}"
+
+
+def _anticipate_tick(
+    agent: LocalPeer, request: RequestSummary, *, has_new_reply: bool
+) -> RequestSummary:
+    """Return a request as queued if its agent's next tick is going to find it so."""
+    if request.state == "running":
+        if find_dead_turn(agent):
+            return replace(request, state="queued", reason=f"its turn has ended: {KILLED}")
+    elif has_new_reply:
+        return replace(request, state="queued", reason=f"{agent.name} has yet to read your reply")
+    return request
 
 
 def _select_one(request_id: str, _agent: LocalPeer) -> list[str]:

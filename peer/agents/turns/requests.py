@@ -39,7 +39,7 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
         request = request._replace(routine=cause.routine)
     elif cause.kind == LINKED:
         request = request._replace(requester=message.author)
-    elif cause.kind == "message" and (replied := _find_replied_request(peer, message, head.re)):
+    elif cause.kind == "message" and (replied := find_replied_request(peer, message, head.re)):
         return cause._replace(request_id=replied.id)
     else:
         body = canonical.decode(message.data)["body"] if message.kind == "question" else {}
@@ -57,7 +57,7 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
     return cause._replace(request_id=request.id)
 
 
-def _find_replied_request(
+def find_replied_request(
     peer: LocalPeer, reply: StoredMessage, item_id: str | None
 ) -> Request | None:
     """Return the request that a reply to an item joins, or None if it starts a new one."""

@@ -218,7 +218,7 @@ def _format_board(requests: Sequence[RequestSummary]) -> Iterator[str]:
 def _format_entry(request: RequestSummary, indent: str) -> Iterator[str]:
     state = "cancelling" if request.is_cancelling else request.state
     title = output.sanitize_line(f"{request.agent}: {request.title}")
-    line = f"{indent}{output.sanitize_line(request.id[: output.ID_CHARS])}  {state:<7}  {title}"
+    line = f"{indent}{output.sanitize_line(request.id[: output.ID_CHARS])}  {state:<9}  {title}"
     yield truncate_line(line, output.get_terminal_width() or _WIDTH)
     yield from _format_waits(request, indent + " " * (output.ID_CHARS + 2))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
@@ -438,3 +439,70 @@ def test_parts_of_a_failed_batch_become_requests(make_team) -> None:
     team.run(MAX_FAILURES + 3, HOUR_MS)
     states = {each.id: each.state for each in team.api().list_requests(include_finished=True)}
     assert states == {good_id: "done", bad_id: "failed"}
+
+
+def test_reply_belongs_to_its_request_before_the_agent_has_received_it(make_team) -> None:
+    """REQUEST-4, CALL-11."""
+    team = make_team(clerk=refund)
+    Service(team)
+    request_id = ask(team)
+    team.run(3)
+    [reply_id] = team.api().reply(request_id, "Make it 12 euros.").ids
+    assert [(each.id, each.state) for each in team.api().list_requests()] == [
+        (request_id, "queued")
+    ]
+    assert team.api().get_request(reply_id).id == request_id
+    assert [len(approval.notes) for approval in list_pending(team[OWNER])] == [1]
+
+
+def test_answers_id_finds_its_request_and_a_reply_reopens_that_at_once(make_team) -> None:
+    team = make_team(clerk=lambda turn: "Done.")
+    request_id = ask(team)
+    team.run(3)
+    [answer] = team.api().inbox()
+    assert team.api().get_request(answer.id[:8]).id == request_id
+    team.api().reply(answer.id, "Once more.")
+    assert [(each.id, each.state) for each in team.api().list_requests()] == [
+        (request_id, "queued")
+    ]
+
+
+def test_request_whose_turn_was_killed_is_not_running(make_team, monkeypatch) -> None:
+    states = []
+
+    def work(turn: Turn) -> None:
+        monkeypatch.setattr("peer.agents.requests.board.find_dead_turn", lambda _: turn)
+        states.append(get_state(team, turn.request))
+
+    team = make_team(clerk=work)
+    ask(team)
+    team.run(2)
+    assert states == [("queued",)]
+
+
+def test_briefing_lists_a_cancelled_requests_held_call_only_with_its_result(make_team) -> None:
+    team = make_team(clerk=refund)
+    Service(team)
+    request_id = ask(team)
+    team.run(3)
+    with suppress(HumanNeededError):
+        team.api().cancel_request(request_id)
+    team.run(3)
+    ask(team)
+    team.run(2)
+    [cancelled] = team.briefings["clerk"][-1].recent_turns
+    assert (len(cancelled.calls), cancelled.cancelled) == (1, [])
+
+
+def test_reminders_report_is_in_the_thread_of_its_request(make_team) -> None:
+    def work(turn: Turn) -> str:
+        if turn.messages:
+            turn.add_routine("Chase it.", at="1h")
+        return "Asked." if turn.messages else "Chased."
+
+    team = make_team(clerk=work)
+    request_id = ask(team)
+    team.run(3)
+    team.run(1, 2 * HOUR_MS)
+    team.run(3)
+    assert [each.thread for each in team.api().inbox()] == [request_id] * 2
