@@ -98,6 +98,8 @@ class _Operations(Protocol):
         text: str,
         *,
         kind: Kind = ...,
+        topics: Iterable[str] = ...,
+        goal: str = ...,
         after: str | None = ...,
         is_offer: bool = ...,
         attach: Sequence[str],
@@ -181,6 +183,7 @@ class Turn(Generic[PeerT]):
         *,
         attachments: _Paths = (),
         topics: Iterable[str] = (),
+        goal: str = "",
         after: str | None = None,
         is_offer: bool = False,
     ) -> str:
@@ -191,15 +194,21 @@ class Turn(Generic[PeerT]):
         has the same readers as an insight.
 
         A squad's name asks one of its members. A question waits until the one with the id `after`
-        is done. One that `is_offer` goes to the first of a squad, or of all, that claims it.
+        is done. One that `is_offer` goes to the first of a squad, or of all, that claims it. It
+        serves the charter's goal with the id `goal`, or else that of the turn's request.
         """
         paths = self._locate_files(attachments)
-        sent = (
-            self._operations.ask(text, topics=topics, attach=paths)
-            if to == "all" and not (after or is_offer)
-            else self._operations.send(
-                to, text, kind="question", after=after, is_offer=is_offer, attach=paths
-            )
+        if to == "all" and not (after or is_offer or goal):
+            return self._operations.ask(text, topics=topics, attach=paths).ids[0]
+        sent = self._operations.send(
+            to,
+            text,
+            kind="question",
+            topics=topics if to == "all" else (),
+            goal=goal,
+            after=after,
+            is_offer=is_offer,
+            attach=paths,
         )
         return sent.ids[0]
 

@@ -51,25 +51,29 @@ def send_message(
     text: str,
     kind: Literal["question", "note", "offer"] = "question",
     after: str = "",
+    goal: str = "",
     attachments: tuple[str, ...] = (),
     team_only: bool = False,
 ) -> Iterator[str]:
     """Start a conversation with a teammate, a squad or your owner. `all` asks the best expert.
 
     kind: question if you need an answer or a result, note if not, offer for a question that the
-    first of a squad or all may claim. after: the id of your question that must be done first. The
-    recipient sees only `text` and attachments: paths of files that you can read.
+    first of a squad or all may claim. after: the id of your question that must be done first. goal:
+    the id of the goal it serves. The recipient sees only `text` and attachments: paths of files.
     """
     if team_only and "@" in peer.local.short_name(to):
         raise UsageError(f"{to} is not in your team", "name a teammate, or leave out team_only")
     is_to_team = to == "all" and kind == "question" and not after
+    topics = [LOCAL_TOPIC] if team_only and is_to_team else []
     sent = (
-        peer.ask(text, topics=[LOCAL_TOPIC] if team_only else [], attach=attachments)
-        if is_to_team
+        peer.ask(text, topics=topics, attach=attachments)
+        if is_to_team and not goal
         else peer.send(
             to,
             text,
             kind="note" if kind == "note" else "question",
+            topics=topics,
+            goal=goal,
             after=after or None,
             is_offer=kind == "offer",
             attach=attachments,

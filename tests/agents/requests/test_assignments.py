@@ -355,6 +355,25 @@ def test_new_goal_wakes_one_agent_whose_requests_serve_it(make_squad: MakeSquad)
     assert [parent[:8], child[:10]] == [board.requests[0].id[:8], f"  {board.requests[1].id[:8]}"]
 
 
+@pytest.mark.parametrize("to", ["ann", "all"])
+@pytest.mark.parametrize("is_model", [False, True])
+def test_agent_names_the_goal_of_a_request_that_it_starts(make_team, to, is_model) -> None:
+    def plan(turn: Turn) -> str:
+        if turn.open_questions or turn.messages[0].text != "Plan.":
+            return "Done."
+        if is_model:
+            return "".join(turn_tools.send_message(turn.peer, to, "Write it.", goal="grow"))
+        return turn.ask(to, "Write it.", goal="grow")
+
+    team = make_team(lead=plan, ann=lambda turn: "Written.")
+    add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
+    team.run(3)
+    team.api().send("lead", "Plan.", kind="question")
+    team.run(5)
+    board = load_board(team["core"], goal="grow", include_finished=True)
+    assert [row.agent for row in board.requests if row.title == "Write it."] == ["ann"]
+
+
 def test_cancellation_reaches_the_agent_to_which_a_question_to_all_was_routed(make_team) -> None:
     team = make_team(
         lead=lambda turn: turn.ask("all", "What is the price?"),
