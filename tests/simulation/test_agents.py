@@ -67,7 +67,9 @@ def test_question_during_a_fault_is_answered_when_it_ends(fault: Fault) -> None:
     assert 3 * HOUR_S <= reply.time_s < 3 * HOUR_S + 60
 
 
-def test_asker_continues_after_a_day_if_the_asked_agent_is_dead() -> None:
+def test_asker_still_waits_after_a_day_for_a_silent_agent() -> None:
+    """Its answer may only be waiting for an approval. The owner is told instead."""
+
     def ask(turn: Turn) -> None:
         if turn.messages:
             turn.ask("scout", "Ready?")
@@ -79,10 +81,7 @@ def test_asker_continues_after_a_day_if_the_asked_agent_is_dead() -> None:
         messages=[OwnerMessage("lead", "Ask scout.", kind="note", at="1h")],
         faults=[Fault("30m", agent="scout")],
     )
-    assert [turn.causes for turn in simulate(scenario).turns] == [
-        ["message"],
-        ["message", "silence"],
-    ]
+    assert [turn.causes for turn in simulate(scenario).turns] == [["message"]]
 
 
 def test_question_to_all_and_critical_alert_wake_teammates_at_once() -> None:

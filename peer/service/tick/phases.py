@@ -284,7 +284,7 @@ def _share_approvals(peer: LocalPeer) -> None:
 def _stop_early(tick: Tick) -> None:
     tick.is_stopped = True
     tick.report.problems.append(
-        "the tick was told to stop early; the next tick will continue its work"
+        "the tick was stopped early, as it was told; the next tick will continue its work"
     )
 
 

@@ -45,6 +45,7 @@ def test_inspect_decrypts_the_fields_of_heartbeats_and_charters(peer: PeerCli) -
     [charter] = peer.share.glob("charter/2.charter.*")
     decrypted = peer("network", "inspect", str(charter), "--as", "core").json["decrypted"]
     assert decrypted["goals"][0]["text"] == "Grow."
+    peer("charter", "goal", "retire", "grow", "--reason", "It would start a turn.")
     agent = ("research", str(peer.base / "research"), "--role", "Reads", "--run", "true")
     peer("agent", "add", *agent, "--yes", "--as", "scout")
     peer("tick", "--all")

@@ -152,7 +152,7 @@ def _read_event(path: str) -> bytes:
     "agent cancel", examples=["peer agent cancel research", "peer agent cancel books reminder-12"]
 )
 def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row]:
-    """Cancel the request of an agent's turn, or remove one of its reminders.
+    """Cancel an agent's current request, or remove its reminder.
 
     The turn is the running one, or else the latest that waits for answers or would be repeated.
     `peer request cancel` does the same for a request that you name.
