@@ -12,11 +12,12 @@ from threading import Thread
 from typing import Any
 
 import uvicorn
+from mcp import MCPError
 from mcp.server.auth import provider
 from mcp.server.auth.settings import AuthSettings, ClientRegistrationOptions
 from mcp.server.mcpserver import MCPServer
 from mcp.shared.auth import OAuthClientInformationFull, OAuthToken
-from mcp.types import ToolAnnotations
+from mcp.types import INTERNAL_ERROR, ToolAnnotations
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
@@ -142,6 +143,8 @@ class RemoteMcp:
         @server.tool()
         def add_note(text: str) -> str:
             self.notes.append(text)
+            if text == "crash":
+                raise MCPError(INTERNAL_ERROR, "Internal error")
             return "added"
 
         return server.sse_app() if self._kind == "sse" else server.streamable_http_app()

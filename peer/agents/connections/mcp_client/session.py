@@ -166,6 +166,8 @@ class Session:
             raise NoReplyError(f"the server did not answer within {CALL_TIMEOUT_S} s")
         if isinstance(outcome, ConnectionClosedError):
             raise NoReplyError("the connection to the server was lost during the call")
+        if isinstance(outcome, MCPError) and outcome.code == types.INTERNAL_ERROR:  # As HTTP 500.
+            raise NoReplyError("the server failed with an internal error")
         if isinstance(outcome, MCPError) and outcome.code not in _UNREADABLE_CODES:
             return Reply(outcome.message, is_error=True)
         # The details of a validation error quote shortened values, in which no secret is found.

@@ -51,3 +51,11 @@ def test_refused_call_is_not_sent_and_any_other_failure_is_unknown(laptop: Machi
                 call_tool(transport, "add_note", text="first")
         server.failure = 0
         assert call_tool(transport, "add_note", text="second") == "added"
+
+
+def test_internal_error_of_the_server_leaves_the_outcome_unknown(laptop: Machine) -> None:
+    """CALL-4."""
+    with RemoteMcp("stateful").serve() as server, open_url(laptop, server.url) as transport:
+        with pytest.raises(NoReplyError):
+            call_tool(transport, "add_note", text="crash")
+        assert server.notes == ["crash"]
