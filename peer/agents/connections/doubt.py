@@ -25,7 +25,7 @@ from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCa
 from peer.agents.connections.transport import Call
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.store import TurnRecord, TurnStore
-from peer.agents.turns.succession import NEXT_RUN, may_be_begun
+from peer.agents.turns.succession import mark_first_run, may_be_begun
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.text import format_timestamp
@@ -33,6 +33,7 @@ from peer.trust.governance.authorization import get_authorization
 
 _REWORDED = "it could repeat an earlier call of this request in other words"
 _REPEATED = "an identical call was already made for this request"
+_DENIED = "an identical call was denied for this request"
 _HANDED_DOWN = "its requester was restored, repaired or moved, and may have asked for this before"
 _AFTER_FAILURE = "an earlier run of this routine made such a call, and then failed"
 
@@ -51,8 +52,7 @@ def explain_doubt(
     store = agent.home[CallStore]
     routine, subject = _find_run(agent, turn.journal_id)
     if may_be_begun(agent, turn.journal_id):
-        if routine.doubted_run == NEXT_RUN:
-            agent.home[RoutineStore].update(routine.name, doubted_run=subject)
+        mark_first_run(agent, turn.journal_id)
         until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
         return _describe_loss(until_ms) if until_ms else _HANDED_DOWN
     for earlier in store.list_in_journal(turn.journal_id):
@@ -63,6 +63,8 @@ def explain_doubt(
     for earlier in store.list_of_other_inputs(turn.request_id, turn.journal_id):
         if earlier.send_count and earlier.call == call:
             return _REPEATED
+        if earlier.state == "denied" and earlier.call == call:  # Perhaps because it was made.
+            return _DENIED
         if earlier.send_count and earlier.state in OPEN_STATES and _is_alike(earlier, call):
             return _REWORDED
     failed = store.list_of_failed_runs(subject) if routine.is_timed else []

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnStore
+from peer.agents.turns.succession import mark_first_run
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import statistics
@@ -54,6 +55,8 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
         return False
     if asked.state == "dropped" or not store.list_inputs(asked.journal_id or 0):
         return True  # No turn may carry on with a request that was cancelled or replaced.
+    if head.actions:
+        mark_first_run(peer, asked.journal_id or 0)
     now_ms = peer.clock.wall_ms()
     if reply.kind != Completion.kind:
         # An automatic reply does not carry the depth of its question.

@@ -26,17 +26,45 @@ _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found with
 def may_be_begun(agent: LocalPeer, journal_id: int) -> bool:
     """Return whether a journal's work may have been done, with the record of it lost (CALL-7)."""
     until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+    store = agent.home[TurnStore]
+    inputs = store.list_inputs(journal_id)
+    # A reply may do the work of an input that seems unfinished only because its end is lost.
+    request_ids = {cause.request_id for cause in inputs}
+    unfinished = store.list_causes(*UNFINISHED_INPUT_STATES)
     return any(
         _is_marked(agent, cause) or 0 < until_ms >= find_origin_ms(agent, cause)
-        for cause in agent.home[TurnStore].list_inputs(journal_id)
+        for cause in {*inputs, *(each for each in unfinished if each.request_id in request_ids)}
     )
+
+
+def mark_first_run(agent: LocalPeer, journal_id: int) -> None:
+    """End a routine's doubt about later runs, because a journal's work has led to a changing call.
+
+    The journal serves one of its runs, or a reminder that a run has set. A run that began before
+    the loss of records does not count, because it has not looked for the work that came after it.
+    """
+    store = agent.home[TurnStore]
+    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+    inputs = store.list_inputs(journal_id)
+    firsts = [first for each in inputs for first in store.list_request_causes(each.request_id)[:1]]
+    for cause in {*inputs, *firsts}:
+        turn = store.find_turn(cause.journal_id or 0)
+        if cause.routine and turn and turn.started_at >= until_ms:
+            sql = "UPDATE routine SET doubted_run = ? WHERE name = ? AND doubted_run = ?"
+            agent.home.db.write(sql, cause.subject, cause.routine, NEXT_RUN)
 
 
 def _is_marked(agent: LocalPeer, cause: Cause) -> bool:
     """Return whether an input is a routine's run or a message that was declared doubtful."""
     if cause.routine:
-        sql = "SELECT 1 FROM routine WHERE name = ? AND doubted_run IN (?, ?)"
-        return agent.home.db.read_one(sql, cause.routine, NEXT_RUN, cause.subject) is not None
+        # One check of a watched folder splits the files that it finds into several runs.
+        sql = (
+            "SELECT 1 FROM routine WHERE name = ?1 AND (doubted_run IN (?2, ?3) OR"
+            " (SELECT due_at FROM routine_run WHERE subject = ?3 AND \"trigger\" = 'watch')"
+            " <= (SELECT due_at + ?4 FROM routine_run WHERE subject = doubted_run))"
+        )
+        values = cause.routine, NEXT_RUN, cause.subject, _FIRST_CHECK_MS
+        return agent.home.db.read_one(sql, *values) is not None
     message = find_message(agent, cause.subject) if cause.kind in ("message", "alert") else None
     head = load_readable_head(message) if message else None
     return bool(head and head.is_in_doubt)

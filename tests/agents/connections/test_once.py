@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer import Call, NotFoundError, UsageError
+from peer import Call, NotFoundError, Turn, UsageError
 from peer.agents.connections import states
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.calls import Attempt, send_approved_calls
@@ -18,12 +19,14 @@ from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import add_event, get_routine
 from peer.agents.runner.control import cancel_turn
 from peer.agents.runner.launcher import is_idle
+from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.messages import Question
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.agents.office import Office, configure_agent
 from tests.support.agents.till import HELD, REFUND, SHOP, Till
+from tests.support.turns import OWNER, AcceptingService
 
 OTHER_REFUND = REFUND._replace(data="order=7")
 IDEMPOTENT = replace(SHOP, idempotent=True)
@@ -303,3 +306,89 @@ def test_agent_whose_calls_only_await_the_owner_is_idle(till: Till) -> None:
     assert is_idle(till.agent)
     decide_call(till.agent, till.stored, approve=True)
     assert not is_idle(till.agent)
+
+
+@pytest.mark.parametrize("is_denied", [False, True])
+def test_reply_after_a_loss_does_not_make_the_call_of_its_request_unasked(
+    till: Till, is_denied: bool
+) -> None:
+    """CALL-7. The first input still waits for an answer, or the owner has denied its repeat."""
+    lose_records(till)
+    till.office.clock.advance(1_000)
+    if is_denied:
+        till.call()
+        till.office.end_turn(is_suspended=True)
+        decide_call(till.agent, till.stored, approve=False)
+        till.begin_next_turn()
+    else:
+        till.office.send("ben", Question(text="May I?"))
+    serve(till, re=till.request_id)
+    assert (till.call().state, till.sent) == ("held", [])
+
+
+def test_run_from_before_a_loss_does_not_count_as_the_first_after_it(till: Till) -> None:
+    """CALL-7."""
+    define_routine(till)
+    begin_slot(till)
+    till.office.end_turn(error="crash")
+    till.office.clock.advance(1_000)
+    lose_records(till)
+    till.begin_next_turn()
+    till.call(OTHER_REFUND)
+    till.office.end_turn()
+    begin_slot(till)
+    assert (till.call().state, till.sent) == ("held", [])
+
+
+def test_all_events_of_a_folders_first_check_after_a_loss_are_in_doubt(
+    till: Till, tmp_path: Path
+) -> None:
+    """CALL-7."""
+    till.office.end_turn()
+    routine = Routine(name="bills", text="Pay.", watch=str(tmp_path))
+    configure_agent(till.agent, connections=(SHOP,), routines=(routine,), every="never")
+    till.office.tick()
+    lose_records(till)
+    results = []
+    for delay_ms in (HOUR_MS, 0, HOUR_MS):
+        till.office.clock.advance(delay_ms)
+        with till.agent.home.transaction():
+            add_event(till.agent, get_routine(till.agent, "bills"), "watch", b"bill")
+        till.begin_next_turn()
+        results.append(till.call().state)
+        till.office.end_turn()
+    assert results == ["held", "held", "done"]
+
+
+@pytest.mark.parametrize("payer", ["teammate", "reminder"])
+def test_doubt_ends_for_a_routine_that_makes_no_calls_itself(make_team, payer: str) -> None:
+    """CALL-7."""
+
+    def pay(turn: Turn) -> str:
+        return turn.call("shop", "POST", "/refunds", data="order=1")
+
+    def lead(turn: Turn) -> str | None:
+        if turn.briefing.causes[0].routine != "fee":
+            return pay(turn)
+        if payer == "reminder":
+            turn.add_routine("Pay.", at="1h")
+        elif not turn.messages:
+            turn.ask("clerk", "Pay.")
+        return None
+
+    team = make_team(lead=lead, clerk=pay)
+    team.services["shop"] = AcceptingService()
+    team.configure("clerk", connections=(SHOP,))
+    routine = Routine(name="fee", text="Pay.", every="1d")
+    team.configure("lead", connections=(SHOP,), routines=(routine,), every="never")
+    homes.lose_records(team["lead"], team.clock.wall_ms())
+    counts = []
+    for _ in range(2):
+        team.run(1, DAY_MS)
+        team.run(2, HOUR_MS)
+        approvals = list_pending(team[OWNER])
+        counts.append(len(approvals))
+        for approval in approvals:
+            decide(team[OWNER], approval, approve=True)
+        team.run(3)
+    assert counts == [1, 0]
