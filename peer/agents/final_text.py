@@ -277,8 +277,7 @@ def _fit_text(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
 def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note) -> bool:
     """Tell the sender of a request, or the owner for a routine, why it gets no answer.
 
-    A journal has one notice for each request and text, so a routine whose slots keep failing is
-    reported once.
+    Each request gets a notice once, and again only if it has stopped again after a retry.
 
     Args:
         peer: The agent.
@@ -301,7 +300,10 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         return True
     digest = hash_arguments(NOTICE, [message.id if message else "", notice.text])
     journal = peer.home[JournalStore]
-    if any(entry.digest == digest for entry in journal.list_entries(turn.journal_id)):
+    entries = journal.list_entries(turn.journal_id)
+    if any(
+        each.digest == digest and each.turn_id >= (request.turn_id or turn.id) for each in entries
+    ):
         return True
 
     def record_notice(ids: Sequence[str]) -> None:

@@ -6,12 +6,13 @@ that, and sends each report as soon as it can. All functions that write require 
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Literal, get_args
 
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.journal.store import NOTICE, READ, JournalStore
 from peer.agents.turns.cancellation import GIVEN_BACK, cancel_request, is_given_back
-from peer.agents.turns.causes import list_replies
+from peer.agents.turns.causes import is_cancelled_question, list_replies
 from peer.agents.turns.states import apply_event, load_state
 from peer.agents.turns.store import CANCELLING, Request, TurnStore
 from peer.agents.turns.succession import find_origin_ms
@@ -21,6 +22,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, build_classifier, find_allowed_ids
+from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Signal, SignalStep
 
 FinalState = Literal["done", "failed", "cancelled"]
@@ -85,10 +87,20 @@ def find_final_state(peer: LocalPeer, request_id: str) -> FinalState | None:
     """Return how one of the local peer's assignments, or its question to people, has ended."""
     if assignment := peer.home[AssignmentStore].find(request_id):
         return _FINAL_STATES.get(assignment.state)
-    question = find_message(peer, request_id)
-    if question is None or question.state in ("dropped", "expired"):
-        return "failed" if question else "cancelled"
-    return "done" if is_answered(peer, request_id) else None
+    if find_message(peer, request_id) is None or is_cancelled_question(peer, request_id):
+        return "cancelled"
+    return "done" if is_answered(peer, request_id) else find_unsent_state(peer, request_id)
+
+
+def find_unsent_state(peer: LocalPeer, request_id: str) -> FinalState | None:
+    """Return how a message of the local peer has ended if it was not delivered, or else None."""
+    with suppress(NotFoundError):
+        message = peer.home.messages.get(request_id, cancelled=True)
+        if message.is_local and message.cancelled_at:
+            return "cancelled"
+        if message.is_local and message.state in ("dropped", "expired"):
+            return "failed"
+    return None
 
 
 def is_answered(peer: LocalPeer, question_id: str) -> bool:

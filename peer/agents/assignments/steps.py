@@ -26,7 +26,7 @@ from peer.agents.assignments.listings import (
     queue_automatic,
     send_listings,
 )
-from peer.agents.assignments.reports import find_final_state, is_answered
+from peer.agents.assignments.reports import find_final_state, find_unsent_state, is_answered
 from peer.agents.peers import find_owner
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.states import apply_event
@@ -81,11 +81,16 @@ def advance(peer: LocalPeer, request_id: str) -> None:
     stored = peer.home[AssignmentStore].find(request_id)
     if stored is None or stored.state in ("done", "cancelled"):
         return
-    parent = peer.home[TurnStore].find_request(stored.parent) if stored.parent else None
-    if parent is not None and parent.cancelled_at:
+    if _is_abandoned(peer, stored):
         withdraw(peer, request_id)
     elif not stored.is_finished:
         save(peer, stored, stored)
+
+
+def _is_abandoned(peer: LocalPeer, assignment: Assignment) -> bool:
+    """Return whether an assignment's parent is cancelled, so that nobody may get it any more."""
+    parent = peer.home[TurnStore].find_request(assignment.parent) if assignment.parent else None
+    return parent is not None and bool(parent.cancelled_at)
 
 
 def save(peer: LocalPeer, stored: Assignment, changed: Assignment) -> Assignment:
@@ -124,6 +129,8 @@ def _await_dependency(peer: LocalPeer, assignment: Assignment) -> Assignment:
     state = assignment.after_state
     if assignment.after_peer == peer.address:
         state = find_final_state(peer, assignment.after) or ""
+    elif not state and (unsent := find_unsent_state(peer, assignment.after)):
+        state = unsent  # Its agent will never have anything to report.
     elif not state and has_left(peer, assignment.after_peer):
         name = peer.short_name(assignment.after_peer)
         return assignment._replace(state="failed", reason=f"{name} has left with {dependency}")
@@ -294,7 +301,7 @@ def apply_report(peer: LocalPeer, author: str, report: Signal) -> None:
     """Apply what the peer with a full address reports about a request that it was asked about."""
     store = peer.home[AssignmentStore]
     for stored in store.list_unsettled():
-        if stored.requester != peer.address:
+        if stored.requester != peer.address or _is_abandoned(peer, stored):
             continue
         is_awaited = (stored.after, stored.after_peer) == (report.request, author)
         if (stored.id, stored.assignee) == (report.request, author):

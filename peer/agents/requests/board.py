@@ -435,7 +435,10 @@ def _derive_sent_state(sender: LocalPeer, message: StoredMessage) -> tuple[Reque
         head = load_readable_head(reply)
         if reply.author == message.audience and head and not head.is_interim:
             body = canonical.decode(reply.data).get("body") or {}
-            return "cancelled" if body.get("is_cancellation") else "done", ""
+            if body.get("is_cancellation"):
+                return "cancelled", ""
+            is_notice = reply.auto and reply.kind == "note"
+            return ("failed", "it has ended without an answer") if is_notice else ("done", "")
     return "queued", ""
 
 

@@ -66,6 +66,8 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
         HumanNeededError: The caller is an agent, and somebody else has asked for the request.
     """
     request = find_request(viewer, prefix)
+    if is_agent_home(viewer.home):
+        _check_child(viewer, request, action)
     if holder := find_holder(viewer, request):
         return _give_holders_order(viewer, request, action, holder)
     message = find_message(viewer, request.id)
@@ -87,6 +89,22 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
             stored = agent.home[TurnStore].find_request(request.id) or unstored
             return Order(request, action, control_request(agent, stored, action))
     return _send_order(viewer, request, action, request.agent)
+
+
+def _check_child(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> None:
+    """Keep a turn for one teammate from controlling what the agent has started for another peer."""
+    store, turn = agent.home[TurnStore], find_calling_turn(agent)
+    served = store.find_request(turn.request_id) if turn else None
+    parent = store.find_sending_request(request.id)
+    if (
+        served
+        and parent
+        and not served.is_by_owner
+        and served.requester not in ("", parent.requester)
+    ):
+        raise HumanNeededError(
+            f"only the owner or its parent's requester can {action} request {request.id[:8]}"
+        )
 
 
 def _send_order(viewer: LocalPeer, request: RequestSummary, action: OrderAction, to: str) -> Order:
@@ -117,6 +135,8 @@ def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderA
     """Let an agent control what it has started, and its own work for whoever is asking now."""
     store = agent.home[TurnStore]
     turn = find_calling_turn(agent)
+    if request.agent != agent.name and turn and action == "retry":
+        return _ask_again(agent, request)
     if request.agent != agent.name:
         return _send_order(agent, request, action, request.agent)
     with agent.home.transaction():
@@ -129,6 +149,17 @@ def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderA
                 f"only the owner or its requester can {action} request {request.id[:8]}"
             )
         return Order(request, action, control_request(agent, stored, action, is_by_user=not turn))
+
+
+def _ask_again(agent: LocalPeer, request: RequestSummary) -> Order:
+    """Retry a child with a reply, for which the turn's request waits as for any question."""
+    name, has_failed = f"request {request.id[:8]}", request.state == "failed"
+    if has_failed:
+        add_to_request(agent, request.id, "Try this again.")
+    outcome = "queued again" if has_failed else f"{request.state}, so it is not retried"
+    return Order(
+        request, "retry", ControlResult(is_applied=has_failed, text=f"{name} is {outcome}")
+    )
 
 
 def update_order(viewer: LocalPeer, order: Order) -> Order:

@@ -18,7 +18,7 @@ from peer.agents.peers import find_owner
 from peer.agents.turns.cancellation import cancel_request, find_serving_agent, is_given_back
 from peer.agents.turns.causes import collect_causes, find_cause_message, get_text
 from peer.agents.turns.limits import find_obstacle, pause_agent, resume_agent
-from peer.agents.turns.outcomes import explain_absence
+from peer.agents.turns.outcomes import SILENCE, explain_absence
 from peer.agents.turns.states import (
     UNFINISHED_INPUT_STATES,
     apply_event,
@@ -91,7 +91,9 @@ def control_request(
             return ControlResult(is_applied=True, text=f"{name} is queued again")
         reason = "may be in a loop" if state == "failed" else f"is {state}"
         return ControlResult(is_applied=False, text=f"{name} {reason}, so it is not retried")
-    if state == "done":
+    # A parent's cancellation passes through a child that is done, whose own children may be open.
+    causes = agent.home[TurnStore].list_request_causes(request.id)
+    if state == "done" and (is_by_user or all(cause.kind != SILENCE for cause in causes)):
         return ControlResult(is_applied=False, text=f"{name} is done, so it cannot be cancelled")
     if not request.cancelled_at:
         _cancel_request(agent, request)
@@ -224,6 +226,7 @@ def cancel_turn(agent: LocalPeer, until_ms: int | None = None) -> Cancellation:
     """
     store = agent.home[TurnStore]
     with agent.home.db.atomic(durable=True):
+        collect_causes(agent)  # This includes the questions that a running turn has asked.
         begun = [
             (turn, cause)
             for cause in store.list_causes(*UNFINISHED_INPUT_STATES)

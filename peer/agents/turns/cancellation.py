@@ -14,6 +14,7 @@ from peer.agents.turns.store import CANCELLING, Cause, Request, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.statistics import has_assignment
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.policy import build_classifier
 from soma_protocol.messages import Control, ControlAction, Note, build_item
@@ -55,6 +56,8 @@ def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
 
 def _withdraw_question(agent: LocalPeer, question: StoredMessage) -> None:
     """Tell a person that a question needs no answer any more, because no turn would read it."""
+    if has_assignment(agent.home.db, question.id):
+        return  # Its audience may be a squad. The assignment's withdrawal tells whoever has it.
     text = f"{agent.name} no longer needs an answer to question {question.id[:8]}."
     body = Note(text=text, is_cancellation=True)
     head = replace(compose_automatic(agent, body).head, re=question.id, thread=question.thread)

@@ -13,7 +13,7 @@ from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.orders import give_order, update_order
 from peer.agents.requests.submission import take
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.bus.mail.send import send_items
+from peer.bus.mail.send import ItemOptions, compose_item, send_items
 from peer.interfaces.mcp import turn_tools
 from peer.interfaces.operations.request import list_requests
 from peer.interfaces.operations.send import send
@@ -21,7 +21,7 @@ from peer.membership.stewards.charters import add_goal
 from peer.membership.stewards.squads import update_squad
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
-from soma_protocol.messages import Answer, Control, Listing, Signal
+from soma_protocol.messages import Answer, Control, Listing, Question, Signal
 from tests.support import homes
 from tests.support.agents.office import Office
 from tests.support.turns import Team
@@ -491,3 +491,59 @@ def test_owners_reply_to_an_agents_child_is_refused(make_squad: MakeSquad, is_of
     with pytest.raises(UsageError):
         team.api().reply(wait.id, "And the oven.")
     assert len(list_rows(team)) == 2
+
+
+@pytest.mark.parametrize("report", ["done", "returned"])
+def test_report_that_crosses_the_parents_cancellation_starts_no_work(
+    make_squad: MakeSquad, report: str
+) -> None:
+    """REQUEST-7."""
+
+    def delegate(turn: Turn) -> None:
+        first_id = turn.ask("ann" if report == "done" else "crew", "Clean the flat.")
+        if report == "done":
+            turn.ask("bob", "Pay the cleaner.", after=first_id)
+
+    team = make_squad(lead=delegate)
+    parent_id = ask(team, "lead")
+    team.run()
+    if report == "returned":
+        pause_agent(team["ann"])
+        team.run()
+    del team.functions["lead"]
+    team.run(2)
+    give_order(team["core"], parent_id, "cancel")
+    team.functions["lead"] = delegate
+    team.run(3)
+    assert (team.briefings["bob"], load_board(team["core"]).requests) == ([], [])
+
+
+def test_cancelled_offer_leaves_no_message_for_its_squads_name(make_squad: MakeSquad) -> None:
+    team = make_squad(lead=lambda turn: turn.ask("crew", "Who?", is_offer=True))
+    parent_id = ask(team, "lead")
+    team.run(2)
+    give_order(team["core"], parent_id, "cancel")
+    team.run(3)
+    unreceived = team["lead"].home.messages.list_unacknowledged()
+    assert [each for each in unreceived if each.audience.startswith("crew@")] == []
+
+
+@pytest.mark.parametrize("is_sent", [True, False])
+def test_dependent_fails_if_no_agent_will_report_the_cancellation_of_its_dependency(
+    make_team, is_sent: bool
+) -> None:
+    """ASSIGN-5. The dependency is a question to all, or one that a steward has yet to approve."""
+    team = make_team(ann=lambda turn: turn.ask("core", "Which one?"))
+    core = team["core"]
+    if is_sent:
+        [first_id] = team.api().ask("What is the price?").ids
+    else:
+        item = compose_item(core, Question(text="What is the price?"), ItemOptions())
+        with core.home.transaction():
+            core.home.sent.add([item], team["ann"].address, core.clock.wall_ms(), state="held")
+        first_id = item.id
+    team.run(2)
+    second_id = ask(team, "ann", after=first_id)
+    give_order(core, first_id, "cancel")
+    team.run(2, step_ms=HOUR_MS)
+    assert get_state(team, second_id) == "failed"

@@ -11,7 +11,9 @@ import pytest
 from peer import HumanNeededError, NotFoundError, SomaError, Turn, UsageError
 from peer.agents.connections.transport import Call, Reply, ToolListing
 from peer.agents.definition.config import Connection, Routine
+from peer.agents.requests.board import find_request
 from peer.agents.routines.runs import run_by_hand
+from peer.agents.runner.control import cancel_turn
 from peer.agents.runner.lifecycle import MAX_FAILURES
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.bus.mail.send import send_items
@@ -20,8 +22,9 @@ from peer.interfaces.mcp.turn_tools import requests as requests_tool
 from peer.interfaces.views.questions import list_direct_questions
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import DAY_MS, HOUR_MS
-from soma_protocol.messages import Note
+from soma_protocol.messages import Note, Question
 from tests.support import homes
+from tests.support.agents.office import Office
 from tests.support.turns import OWNER, Team
 
 
@@ -506,3 +509,85 @@ def test_reminders_report_is_in_the_thread_of_its_request(make_team) -> None:
     team.run(1, 2 * HOUR_MS)
     team.run(3)
     assert [each.thread for each in team.api().inbox()] == [request_id] * 2
+
+
+def test_turn_for_a_teammate_cannot_cancel_the_child_of_the_owners_request(make_team) -> None:
+    """REQUEST-9."""
+    team = make_team(lead=delegate, clerk=refund, other=lambda turn: None)
+    Service(team)
+    ask(team, to="lead")
+    team.run(3)
+    [child] = team.api().list_requests("clerk")
+    team.functions["lead"] = lambda turn: turn.cancel_request(child.id).state
+    team.api("other").send("lead", "Forget that refund.", kind="question")
+    team.run(3)
+    assert get_state(team, child.id) == ("waiting", "approval")
+
+
+def test_cancelling_a_running_turn_cancels_the_question_that_it_has_just_asked(make_team) -> None:
+    """REQUEST-7."""
+
+    def lead(turn: Turn) -> None:
+        delegate(turn)
+        cancel_turn(team["lead"])
+
+    team = make_team(lead=lead, clerk=refund)
+    Service(team)
+    ask(team, to="lead")
+    team.run(4)
+    assert team.api().list_requests() == []
+
+
+def test_cancellation_reaches_the_open_child_of_a_child_that_is_done(make_team) -> None:
+    """REQUEST-7."""
+
+    def lead(turn: Turn) -> None:
+        if not turn.open_questions:
+            turn.add_routine("Chase.", at="5d")
+            turn.ask("middle", "Arrange the refund.")
+
+    team = make_team(
+        lead=lead, middle=delegate, clerk=lambda turn: turn.add_routine("Pay.", at="2d").name
+    )
+    parent_id = ask(team, to="lead")
+    team.run(5)
+    assert {each.agent for each in team.api().list_requests()} == {"lead", "clerk"}
+    team.api().cancel_request(parent_id)
+    team.run(5)
+    assert team.api().list_requests() == []
+
+
+def test_requester_is_told_again_if_a_retry_fails(make_team) -> None:
+    team = make_team(clerk=fail)
+    request_id = ask(team)
+    team.run(MAX_FAILURES + 1)
+    team.api().retry_request(request_id)
+    team.run(MAX_FAILURES + 2)
+    assert [kind for kind, _ in team.read_inbox()] == ["note", "note"]
+
+
+def test_parent_waits_for_the_child_that_it_retries(make_team) -> None:
+    def lead(turn: Turn) -> str | None:
+        for request in turn.list_requests():
+            if request.state == "failed":
+                team.functions["clerk"] = lambda turn: "Refunded."
+                turn.retry_request(request.id)
+                return "I have retried it."
+        return delegate(turn)
+
+    team = make_team(lead=lead, clerk=fail)
+    ask(team, to="lead")
+    team.run(MAX_FAILURES + 5)
+    assert [text for kind, text in team.read_inbox() if kind == "answer"] == ["Refunded."]
+    assert team.api().list_requests() == []
+
+
+def test_request_that_another_users_agent_has_set_aside_is_not_shown_as_done() -> None:
+    office = Office()
+    request_id = office.receive("ben", Question(text="Refund order 1."))
+    for _ in range(MAX_FAILURES):
+        office.tick(10_000)
+        office.begin_turn()
+        office.end_turn(error="crash")
+    office.list_mail("ben")
+    assert find_request(office.network.peers["ben"], request_id).state == "failed"
