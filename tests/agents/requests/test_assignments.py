@@ -524,7 +524,7 @@ def test_cancelled_offer_leaves_no_message_for_its_squads_name(make_squad: MakeS
     team.run(2)
     give_order(team["core"], parent_id, "cancel")
     team.run(3)
-    unreceived = team["lead"].home.messages.list_unacknowledged()
+    unreceived = homes.list_unacknowledged(team["lead"])
     assert [each for each in unreceived if each.audience.startswith("crew@")] == []
 
 
@@ -539,8 +539,7 @@ def test_dependent_fails_if_no_agent_will_report_the_cancellation_of_its_depende
         [first_id] = team.api().ask("What is the price?").ids
     else:
         item = compose_item(core, Question(text="What is the price?"), ItemOptions())
-        with core.home.transaction():
-            core.home.sent.add([item], team["ann"].address, core.clock.wall_ms(), state="held")
+        homes.queue_items(core, [item], team["ann"].address, core.clock.wall_ms(), "held")
         first_id = item.id
     team.run(2)
     second_id = ask(team, "ann", after=first_id)

@@ -117,10 +117,12 @@ def list_received_files(owner: ReadableHome) -> list[tuple[str, int]]:
     return _read_rows(owner, "SELECT sha256, size FROM attachment WHERE is_local = 0")
 
 
-def queue_items(owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: int = 0) -> None:
+def queue_items(
+    owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: int = 0, state: str = "waiting"
+) -> None:
     """Queue items for sending, bypassing the checks of the normal send path."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).sent.add(items, audience, now_ms)
+        _get_home(owner).sent.add(items, audience, now_ms, state=state)
 
 
 def update_item(
