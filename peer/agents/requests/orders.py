@@ -155,7 +155,7 @@ def _ask_again(agent: LocalPeer, request: RequestSummary) -> Order:
     """Retry a child with a reply, for which the turn's request waits as for any question."""
     name, has_failed = f"request {request.id[:8]}", request.state == "failed"
     if has_failed:
-        add_to_request(agent, request.id, "Try this again.")
+        _send_reply(agent, request, "Try this again.")
     outcome = "queued again" if has_failed else f"{request.state}, so it is not retried"
     return Order(
         request, "retry", ControlResult(is_applied=has_failed, text=f"{name} is {outcome}")
@@ -193,5 +193,11 @@ def add_to_request(
     """
     request = find_request(host, prefix)
     check_may_join(host, request)
+    return _send_reply(host, request, text, files)
+
+
+def _send_reply(
+    peer: LocalPeer, request: RequestSummary, text: str, files: Sequence[AttachmentSource] = ()
+) -> Sent:
     body = Question(text=validate_text(text))
-    return send_items(host, [request.agent], [body], re=request.id, thread=request.id, files=files)
+    return send_items(peer, [request.agent], [body], re=request.id, thread=request.id, files=files)
