@@ -6,7 +6,7 @@ decision is stored with the call, so that it goes when the agent is removed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -24,7 +24,7 @@ from peer.agents.connections.states import (
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
-from peer.agents.turns.new_mail import find_joined_id, has_input, list_new_mail
+from peer.agents.turns.new_mail import find_joined_ids
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
@@ -138,7 +138,10 @@ def _describe_scope(call: StoredCall) -> str:
     return f"every {format_target(call.call)} on {call.connection}"
 
 
-def _build_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
+def _build_approval(
+    host: LocalPeer, agent: LocalPeer, call: StoredCall, joined_ids: Collection[str] = ()
+) -> Approval:
+    """Return a call's approval, given the requests that have a reply which the agent lacks."""
     subject, text, content = describe_content(agent.name, call)
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
@@ -154,7 +157,8 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Appr
         agent=agent.name,
     )
     request_id = _find_request_id(agent, call)
-    return replace(request, notes=tuple(_list_notes(host, agent, call)), request=request_id)
+    notes = _list_notes(agent, call, has_new_reply=request_id in joined_ids)
+    return replace(request, notes=tuple(notes), request=request_id)
 
 
 def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
@@ -163,15 +167,13 @@ def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
     return record.request_id if record else ""
 
 
-def _list_notes(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Iterator[str]:
+def _list_notes(agent: LocalPeer, call: StoredCall, *, has_new_reply: bool) -> Iterator[str]:
     """Yield the facts that the owner should know before deciding about a call."""
     if call.is_in_doubt:
         yield f"it may have taken effect; check in {call.connection}, and deny this if it has"
     elif call.reason:
         yield call.reason
-    new_mail, _ = list_new_mail(host, agent.address, partial(has_input, agent=agent))
-    joined_ids = {find_joined_id(message, agent) for message in new_mail} - {""}
-    if agent.home[CallStore].has_new_input(call) or _find_request_id(agent, call) in joined_ids:
+    if has_new_reply or agent.home[CallStore].has_new_input(call):
         yield f"its request has newer input, which {agent.name} has yet to deal with"
     other = agent.home[CallStore].find(call.identical_id) if call.identical_id else None
     if other and (other.send_count or other.state in OPEN_STATES):
@@ -245,8 +247,10 @@ class CallApprovals(ApprovalKind):
 
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredCall, Approval]]:
         for agent in iter_hosted_agents(self.peer):
-            for call in [] if _is_moving(agent) else _list_undecided_calls(agent):
-                yield agent, call, _build_approval(self.peer, agent, call)
+            calls = [] if _is_moving(agent) else _list_undecided_calls(agent)
+            joined_ids = find_joined_ids(self.peer, agent) if calls else ()
+            for call in calls:
+                yield agent, call, _build_approval(self.peer, agent, call, joined_ids)
             for call in {
                 _describe_scope(call): call for call in list_lasting_approvals(agent)
             }.values():

@@ -7,6 +7,7 @@ include it, so that they are true at once (REQUEST-4, CALL-11).
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import takewhile
 
 from peer.agents.turns.causes import is_passive
@@ -87,3 +88,9 @@ def find_joined_id(message: StoredMessage, agent: LocalPeer) -> str:
     head = load_readable_head(message)
     request = find_replied_request(agent, message, head.re) if head else None
     return request.id if request else ""
+
+
+def find_joined_ids(host: LocalPeer, agent: LocalPeer) -> set[str]:
+    """Return the ids of an agent's requests that a new message of its host is going to join."""
+    messages, _ = list_new_mail(host, agent.address, partial(has_input, agent=agent))
+    return {find_joined_id(message, agent) for message in messages} - {""}
