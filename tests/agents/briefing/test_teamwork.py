@@ -8,9 +8,9 @@ from peer import Peer, Teammate, Turn
 from peer.agents.runner.control import cancel_turn
 from peer.agents.turn import run_turn_in_process
 from soma_protocol.errors import UsageError
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.agents.turn_helpers import rest
-from tests.support.homes import tasks as homes
 from tests.support.turns import OWNER, Team
 
 
