@@ -6,7 +6,8 @@ model takes part in these decisions, which the modules make in this order:
     store       The records and the queries of both, and of the *requests* that they serve.
     requests    The request that an input starts or joins, and the order of the queue.
     states      The states of a cause and of a request, as tables.
-    causes      Each tick turns new mail, alerts, goals and the like into stored causes.
+    causes      Each tick turns new mail, alerts and the like into stored causes.
+    new_mail    The mail that a person has sent, but that the agent has not stored yet.
     senders     The messages of sandboxed agents that wait for the owner's acceptance.
     outcomes    The answers that a turn waits for, and its one continuation.
     cancellation  The end of a request, and of those that it has started.
