@@ -212,7 +212,7 @@ def summarize_requests(
         )
         state = "done" if state == "cancelled" and own.is_handled else state
         if state == "waiting" and not waits.get(request.id):
-            state = "queued"  # The host is about to make its call, which needs nobody.
+            state = "queued"  # The host is about to make its call, which needs no approval.
         summaries.append(
             RequestSummary(
                 id=str(request.id),

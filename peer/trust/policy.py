@@ -360,7 +360,7 @@ class Classifier:
         return self.classify(name) in OWNERS
 
     def is_owners_agent(self, name: str) -> bool:
-        """Return whether a peer is an agent of the local user, and of nobody else (CALL-21)."""
+        """Return whether a peer is an agent of the local user, and of no other (CALL-21)."""
         has_no_other_user = {*self.list_users(name)} <= {*self.list_users(self._name)}
         return self.classify(name) is Party.OWN_AGENT and has_no_other_user
 

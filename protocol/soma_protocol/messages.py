@@ -676,7 +676,7 @@ class ItemHead:
         is_unconfined: Whether its author is an agent that ran without a sandbox when it wrote it.
         is_exported: Whether an agent wrote it for linked clusters too, as its owner had allowed.
         actions: The changing calls that an agent's host reports with a direct message. They are
-            not in the body, so that whoever writes that cannot write them.
+            not in the body, so that the body's author cannot write them.
     """
 
     author: AddressText

@@ -88,7 +88,7 @@ def advance(peer: LocalPeer, request_id: str) -> None:
 
 
 def _is_abandoned(peer: LocalPeer, assignment: Assignment) -> bool:
-    """Return whether an assignment's parent is cancelled, so that nobody may get it any more."""
+    """Return whether an assignment's parent is cancelled, so that it must not be assigned."""
     parent = peer.home[TurnStore].find_request(assignment.parent) if assignment.parent else None
     return parent is not None and bool(parent.cancelled_at)
 
@@ -393,7 +393,7 @@ def withdraw(peer: LocalPeer, request_id: str) -> None:
 
 
 def _retry(peer: LocalPeer, stored: Assignment) -> Assignment:
-    """Start again with a failed assignment of the local peer whose question nobody has."""
+    """Start again with a failed assignment of the local peer that has no assignee."""
     is_blocked = stored.after and stored.after_state != "done"
     changed = stored._replace(state="queued", reason="", watched="", epoch=peer.home.state.epoch)
     _restart_wait(peer, stored.id)

@@ -156,14 +156,14 @@ def prepare_report(agent: LocalPeer, request_id: str, address: str) -> Report:
         return report
     entries = []
     for journal_id in _list_journal_ids(agent, request_id):
-        told = agent.home[ReportStore].load_outcomes(journal_id, report.reader)
+        reported = agent.home[ReportStore].load_outcomes(journal_id, report.reader)
         entries += [
             Entry(journal_id, call.id, describe_call(agent, call), 0, bool(call.is_approved))
             for call in agent.home[CallStore].list_in_journal(journal_id)
-            if told.get(call.id) != call.outcome
+            if reported.get(call.id) != call.outcome
         ]
         relayed = _list_child_entries(agent, journal_id)
-        entries += [entry for entry in relayed if told.get(entry.subject) != entry.outcome]
+        entries += [entry for entry in relayed if reported.get(entry.subject) != entry.outcome]
     shows_arguments = report.reader == OWNER or classifier.is_owners_agent(address)
     return Report(report.reader, entries, shows_arguments)
 

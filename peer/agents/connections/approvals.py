@@ -146,7 +146,7 @@ def _build_approval(
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
         summary = f"{agent.name} may have sent this to {call.connection}, and asks to send it AGAIN"
-    request = build_approval(
+    approval = build_approval(
         host,
         CALL,
         subject,
@@ -158,7 +158,7 @@ def _build_approval(
     )
     request_id = _find_request_id(agent, call)
     notes = _list_notes(agent, call, has_new_reply=request_id in joined_ids)
-    return replace(request, notes=tuple(notes), request=request_id)
+    return replace(approval, notes=tuple(notes), request=request_id)
 
 
 def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
@@ -186,9 +186,9 @@ def _list_notes(agent: LocalPeer, call: StoredCall, *, has_new_reply: bool) -> I
 def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
     summary = f"{agent.name} may change something in {call.connection} without asking"
     subject = f"{agent.name}/{call.id}/lasting"
-    request = build_approval(host, CALL, subject, summary, _describe_scope(call))
-    note = f"to revoke it: peer approve {request.id} --deny"
-    return replace(request, state="approved", notes=(note,))
+    approval = build_approval(host, CALL, subject, summary, _describe_scope(call))
+    note = f"to revoke it: peer approve {approval.id} --deny"
+    return replace(approval, state="approved", notes=(note,))
 
 
 def _list_undecided_calls(agent: LocalPeer) -> list[StoredCall]:
@@ -220,15 +220,15 @@ class CallApprovals(ApprovalKind):
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield an approval for each held or unknown call, and each approval for good."""
-        return (request for _, _, request in self._list_subjects())
+        return (approval for _, _, approval in self._list_subjects())
 
     def decide(self, approval: Approval) -> None:
         """Let the host send a call, deny it, or revoke an approval for good."""
-        for agent, call, request in self._list_subjects():
-            if request.id != approval.id:
+        for agent, call, current in self._list_subjects():
+            if current.id != approval.id:
                 continue
             approve = approval.state == "approved"
-            if request.state == "open":
+            if current.state == "open":
                 decide_call(
                     agent,
                     call,

@@ -63,7 +63,7 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
     Raises:
         NotFoundError: The viewer can see no such request.
         UsageError: The prefix is ambiguous, or the request is the one that the caller serves.
-        HumanNeededError: The caller is an agent, and somebody else has asked for the request.
+        HumanNeededError: The caller is an agent, and another peer has asked for the request.
     """
     request = find_request(viewer, prefix)
     if is_agent_home(viewer.home):
@@ -132,7 +132,7 @@ def _give_holders_order(
 
 
 def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> Order:
-    """Let an agent control what it has started, and its own work for whoever is asking now."""
+    """Let an agent control what it has started, and its own work for its turn's requester."""
     store = agent.home[TurnStore]
     turn = find_calling_turn(agent)
     if request.agent != agent.name and turn and action == "retry":

@@ -57,7 +57,7 @@ def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
 def _withdraw_question(agent: LocalPeer, question: StoredMessage) -> None:
     """Tell a person that a question needs no answer any more, because no turn would read it."""
     if has_assignment(agent.home.db, question.id):
-        return  # Its audience may be a squad. The assignment's withdrawal tells whoever has it.
+        return  # Its audience may be a squad. The assignment's withdrawal tells the assignee.
     text = f"{agent.name} no longer needs an answer to question {question.id[:8]}."
     body = Note(text=text, is_cancellation=True)
     head = replace(compose_automatic(agent, body).head, re=question.id, thread=question.thread)

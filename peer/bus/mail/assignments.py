@@ -1,7 +1,7 @@
 """Store the questions whose recipient, or whose time, the requester's machine decides later.
 
 Such a question is stored as an item in the state `unassigned`, together with an *assignment*. An
-item's id does not depend on its recipient, so the request keeps its id whoever gets it.
+item's id does not depend on its recipient, so the request keeps its id with any assignee.
 `peer.agents.assignments.steps` has the rules.
 
 The table also has the assignments that other peers have listed here: their offers, and those of the
@@ -20,7 +20,7 @@ from soma_protocol import limits
 from soma_protocol.messages import AssignmentState, Item, Question
 from soma_protocol.records import NamedTuple, record
 
-UNASSIGNED = "unassigned"  # The state of the item while nobody has the question.
+UNASSIGNED = "unassigned"  # The state of the item while the question has no assignee.
 FINISHED_STATES = ("done", "failed", "cancelled")
 
 

@@ -306,7 +306,7 @@ class Sent:
         audience: For an agent's publication, a phrase that names the clusters that can read it.
         is_duplicate: Whether nothing was sent, because the same items exist. An earlier turn has
             sent them for the same request, or they are an alert that is still open.
-        reason: For a question that nobody has yet, what it waits for.
+        reason: For a question that has no assignee yet, what it waits for.
     """
 
     ids: tuple[str, ...]

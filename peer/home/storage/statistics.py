@@ -53,7 +53,7 @@ def has_assignment(db: Database, request_id: str) -> bool:
 
 
 def count_unassigned(db: Database, requester: str) -> tuple[int, int]:
-    """Count the open or failed requests of an address that nobody has, and the failed ones."""
+    """Count an address's open or failed requests without an assignee, and the failed ones."""
     [(count, failed_count)] = db.read_cached(
         "SELECT count(*), total(state = 'failed') FROM assignment"
         " WHERE state NOT IN ('done', 'cancelled') AND requester = ? AND assignee = ''",

@@ -1,7 +1,7 @@
 """Define a kind of approval, ask the user for one, and remember the user's decisions.
 
-    request = build_approval(peer, "deploy", subject=site, summary="a site waits", text=command)
-    if require_approval(peer, request):
+    approval = build_approval(peer, "deploy", subject=site, summary="a site waits", text=command)
+    if require_approval(peer, approval):
         run(command)
 
 An extension names its subclasses of `ApprovalKind` in its manifest's `approval_kinds`.

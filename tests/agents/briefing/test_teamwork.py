@@ -20,7 +20,7 @@ def wake(team: Team, name: str) -> None:
 
 
 @pytest.mark.costly
-def test_heartbeat_says_whom_an_agent_serves_but_quotes_no_message(make_team) -> None:
+def test_heartbeat_names_an_agents_requester_but_quotes_no_message(make_team) -> None:
     """TEAM-1."""
     team = make_team(
         busy=lambda turn: turn.ask("slow", "The secret plan?"),

@@ -187,7 +187,7 @@ def test_calls_of_another_users_agent_stay_claims(office: Office) -> None:
     for name in ("eve", "ben"):
         options: dict[str, Any] = {"is_interim": False, "actions": ActionList(calls=(forged,))}
         send_items(office.network.peers[name], ["kay"], [Answer(text="Paid.")], **options)
-    claims = {each.sender: [one.claimed_by for one in each.actions] for each in read_mail(office)}
+    claims = {each.sender: [call.claimed_by for call in each.actions] for each in read_mail(office)}
     assert claims == {"clerk": ["eve"], "eve": ["eve"], "ben": []}
 
 

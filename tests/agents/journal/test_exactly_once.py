@@ -1,4 +1,4 @@
-"""Whatever fails and whenever, no request is lost and no action is repeated."""
+"""After a failure at any step, no request is lost and no action is repeated."""
 
 from __future__ import annotations
 

@@ -220,7 +220,7 @@ def test_dependents_fail_with_their_dependency_and_can_be_retried_or_cancelled(
     assert states == ["done" if fate == "failed" else "failed", "cancelled"]
 
 
-def test_offer_wakes_nobody_until_a_heartbeat_and_goes_to_the_first_claim(
+def test_offer_starts_no_turn_until_a_heartbeat_and_goes_to_the_first_claim(
     make_squad: MakeSquad,
 ) -> None:
     """ASSIGN-4."""
@@ -319,7 +319,7 @@ def test_only_the_requesters_other_machine_can_cancel_its_offer() -> None:
     assert load_board(ben).requests == []
 
 
-def test_offer_from_before_a_restore_is_given_to_nobody_until_it_is_retried(
+def test_offer_from_before_a_restore_stays_unassigned_until_it_is_retried(
     make_squad: MakeSquad,
 ) -> None:
     """ASSIGN-2."""
