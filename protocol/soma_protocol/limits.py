@@ -65,6 +65,7 @@ engines_max = 16  # Engines in a heartbeat.
 kind_chars_max = 32
 topics_max = 16
 evidence_max = 16
+approval_fields_max = 100  # A person must read them all.
 cited_insights_max = 16
 trigger_paths_max = 32
 trigger_errors_max = 4

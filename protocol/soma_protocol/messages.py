@@ -45,6 +45,7 @@ CallOutcome = Literal["done", "refused", "unknown", "held", "denied"]
 ItemKind = Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
 ApprovalId = Annotated[str, Matches(r"[a-z2-7]{16}", 16)]
+FieldNames = Annotated[tuple[Text, ...], AtMost(limits.approval_fields_max)]
 InsightIds = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
 # A relative path with slashes. No component consists of dots or starts with a tilde.
 _COMPONENT = r"\.*[^.~/\\:\x00-\x1f\x7f][^/\\:\x00-\x1f\x7f]*"
@@ -383,6 +384,11 @@ class OpenApproval:
         request: The ID of that agent's request that waits for it, or "".
         lasting: A phrase that says what an approval for good covers, or "" if there is none.
         is_cut: Whether `text` is only the start, so that the reader may only deny it.
+        requester: The name of the peer that made that request, or "".
+        purpose: The agent's own reason for asking, or "".
+        fields: A JSON object with the decoded fields of a call, or "". It is text, because a value
+            may be a fraction.
+        is_correctable: Whether a decision may change the fields.
     """
 
     id: ApprovalId
@@ -396,6 +402,18 @@ class OpenApproval:
     notes: Evidence = ()
     is_cut: bool = False
     request: Line = ""
+    requester: Line = ""
+    purpose: Line = ""
+    fields: Text = ""
+    is_correctable: bool = False
+
+
+@record(kw_only=True)
+class FieldCorrection:
+    """The new `text` of the field with a `name`. The value keeps its type."""
+
+    name: Text
+    text: Text
 
 
 @record(kw_only=True)
@@ -421,6 +439,9 @@ class UserDecision:
     Attributes:
         is_lasting: Whether the approval is for good.
         reason: The explanation of a denial.
+        corrections: The changes to the fields of a call.
+        max_fields: The fields for which the rule of `is_lasting` also allows a smaller number.
+        any_fields: The fields for which it allows any value.
     """
 
     kind: ClassVar[str] = "decision"
@@ -430,6 +451,9 @@ class UserDecision:
     is_approved: bool
     is_lasting: bool = False
     reason: Line = ""
+    corrections: Annotated[tuple[FieldCorrection, ...], AtMost(limits.approval_fields_max)] = ()
+    max_fields: FieldNames = ()
+    any_fields: FieldNames = ()
 
 
 @record(kw_only=True)

@@ -11,6 +11,7 @@ later step of the tick. Each step can be repeated, so a kill loses nothing.
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Callable, Iterator, Sequence
 
 from peer.bus.mail.send import send_items
@@ -22,7 +23,7 @@ from peer.home.storage import state_keys
 from peer.home.text import Row, one_line
 from peer.trust.approvals.decisions import apply_decision, lock_decisions
 from peer.trust.approvals.kinds import REMOTE_KIND, ApprovalKind, load_kind
-from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.members import find_epoch, has_left, is_stolen_key
 from peer.trust.policy import list_own_machines
@@ -35,6 +36,7 @@ from soma_protocol.file_encryption import (
     encrypt_file,
 )
 from soma_protocol.messages import (
+    FieldCorrection,
     Item,
     Note,
     OpenApproval,
@@ -77,10 +79,18 @@ class RemoteApprovals(ApprovalKind):
                 request=request,
                 notes=tuple(notes),
                 obstacle=obstacle,
+                requester=copy.details["requester"],
+                purpose=copy.details["purpose"],
+                fields=copy.details["fields"],
+                is_correctable=copy.details["is_correctable"],
             )
 
     def decide(self, approval: Approval) -> None:
         """Send the decision to the approval's host."""
+        self.approve_fields(approval, NO_OPTIONS)
+
+    def approve_fields(self, approval: Approval, options: DecisionOptions) -> Approval:
+        """Send the decision to the approval's host, which applies the options."""
         store = self.peer.home[ApprovalStore]
         is_approved = approval.state == "approved"
 
@@ -100,8 +110,14 @@ class RemoteApprovals(ApprovalKind):
             is_approved=is_approved,
             is_lasting=approval.is_lasting,
             reason=one_line(approval.reason, limits.line_chars_max),
+            corrections=tuple(
+                FieldCorrection(name=name, text=text) for name, text in options.corrections.items()
+            ),
+            max_fields=options.max_fields,
+            any_fields=options.any_fields,
         )
         send_items(self.peer, [approval.sender], [body], priority=1, in_transaction=mark_sent)
+        return approval
 
 
 def decide_shown_approval(
@@ -144,7 +160,23 @@ def decide_shown_approval(
         approval = _find_open_approval(peer, decision)
         if approval is None:
             raise NotFoundError(closed)
-        return apply_decision(peer, approval, approve=decision.is_approved, reason="", always=False)
+        return _apply_user_decision(peer, approval, decision)
+
+
+def _apply_user_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> Approval:
+    options = DecisionOptions(
+        corrections={correction.name: correction.text for correction in decision.corrections},
+        max_fields=decision.max_fields,
+        any_fields=decision.any_fields,
+    )
+    return apply_decision(
+        peer,
+        approval,
+        approve=decision.is_approved,
+        reason=decision.reason,
+        always=decision.is_lasting,
+        options=options,
+    )
 
 
 def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
@@ -230,12 +262,19 @@ def _describe_approval(approval: Approval) -> OpenApproval:
         text=text,
         agent=approval.agent,
         request=approval.request,
+        requester=fit(approval.requester),
+        purpose=fit(approval.purpose),
+        fields=json.dumps(approval.fields, ensure_ascii=False) if approval.fields else "",
+        is_correctable=approval.is_correctable,
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
         notes=tuple(map(fit, approval.notes[: limits.evidence_max])),
     )
     if len(canonical.encode(wire.dump(described))) <= MAX_APPROVAL_BYTES:
         return described
-    return replace(described, text=text[:_PREVIEW_CHARS], notes=(), lasting="", is_cut=True)
+    preview = f"{text}\n{described.fields}".rstrip()[:_PREVIEW_CHARS]
+    return replace(
+        described, text=preview, fields="", notes=(), lasting="", is_correctable=False, is_cut=True
+    )
 
 
 def _build_context(peer: LocalPeer, author: str, recipient: str) -> bytes:
@@ -281,6 +320,10 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
             "agent": new.agent,
             "request": new.request,
             "is_cut": new.is_cut,
+            "requester": new.requester,
+            "purpose": new.purpose,
+            "fields": _decode_fields(new.fields),
+            "is_correctable": new.is_correctable,
         }
         store.save(
             Approval(
@@ -294,6 +337,17 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
                 details=details | {"lasting": new.lasting, "notes": list(new.notes)},
             )
         )
+
+
+def _decode_fields(text: str) -> Row:
+    """Return the fields of an `OpenApproval`, or raise `ValueError`."""
+    try:
+        fields = json.loads(text or "{}")
+    except RecursionError:
+        fields = None
+    if not isinstance(fields, dict):
+        raise ValueError("the fields are not an object")
+    return fields
 
 
 def _load_decisions(peer: LocalPeer) -> list[Row]:
@@ -342,13 +396,7 @@ def _find_open_approval(peer: LocalPeer, decision: UserDecision) -> Approval | N
 def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> str:
     """Apply a decision, and return the reason if it is refused."""
     try:
-        apply_decision(
-            peer,
-            approval,
-            approve=decision.is_approved,
-            reason=decision.reason,
-            always=decision.is_lasting,
-        )
+        _apply_user_decision(peer, approval, decision)
     except (HumanNeededError, NotFoundError, UsageError) as error:
         return error.problem
     return ""

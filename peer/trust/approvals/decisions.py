@@ -9,6 +9,7 @@ from peer.home import lock
 from peer.home.caller import get_agent_name, require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
+from peer.trust.approvals.fields import check_options
 from peer.trust.approvals.kinds import (
     APPROVAL_KINDS,
     REMOTE_KIND,
@@ -17,7 +18,7 @@ from peer.trust.approvals.kinds import (
     request_update,
 )
 from peer.trust.approvals.mailbox import list_signed_approvals
-from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -105,6 +106,7 @@ def decide(
     approve: bool,
     reason: str = "",
     always: bool = False,
+    options: DecisionOptions = NO_OPTIONS,
 ) -> Approval:
     """Give or deny an approval as the user, and return it with its new state.
 
@@ -114,15 +116,18 @@ def decide(
         approve: False denies it, which also revokes an approval of its subject.
         reason: The explanation of a denial.
         always: Approve for good all that the approval's `details["lasting"]` describes.
+        options: The corrections, and the fields that the rule of `always` leaves open.
 
     Raises:
         HumanNeededError: The caller is an agent.
         UsageError: The approval needs a steward's signature, can only be denied, or can only be
-            approved once.
+            approved once, or the options do not suit it.
     """
     require_user(peer.caller, "decide an approval")
     with lock_decisions(peer):
-        return apply_decision(peer, approval, approve=approve, reason=reason, always=always)
+        return apply_decision(
+            peer, approval, approve=approve, reason=reason, always=always, options=options
+        )
 
 
 def lock_decisions(peer: LocalPeer) -> AbstractContextManager[None]:
@@ -133,7 +138,13 @@ def lock_decisions(peer: LocalPeer) -> AbstractContextManager[None]:
 
 
 def apply_decision(
-    peer: LocalPeer, approval: Approval, *, approve: bool, reason: str, always: bool
+    peer: LocalPeer,
+    approval: Approval,
+    *,
+    approve: bool,
+    reason: str,
+    always: bool,
+    options: DecisionOptions = NO_OPTIONS,
 ) -> Approval:
     """Do the same as `decide`, for a caller that holds `lock_decisions`."""
     if approval.decider != "user":
@@ -144,6 +155,9 @@ def apply_decision(
         raise UsageError(approval.obstacle)
     if always and not (approve and approval.details.get("lasting")):
         raise UsageError("this approval does not offer --always; leave that out")
+    if not approve and options != NO_OPTIONS:
+        raise UsageError("a denial changes no field", "approve it, or leave out the changes")
+    check_options(approval, options, always=always)
     decided = replace(
         approval,
         state="approved" if approve else "denied",
@@ -151,7 +165,10 @@ def apply_decision(
         is_lasting=always or (approval.is_lasting and approval.state == "approved"),
     )
     kind = load_kind(peer, approval.kind)
-    kind.decide(decided)
+    if approve and approval.fields:
+        decided = kind.approve_fields(decided, options)
+    else:
+        kind.decide(decided)
     kind.start_work()
     if kind.is_shared:
         request_update(peer)

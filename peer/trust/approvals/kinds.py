@@ -19,7 +19,7 @@ from peer.home.extension_points import ExtensionPoint
 from peer.home.manifest import import_member
 from peer.home.storage import state_keys
 from peer.home.text import Row, format_timestamp
-from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.approvals.store import Approval, ApprovalStore, DecisionOptions
 from soma_protocol import canonical
 from soma_protocol.records import replace
 
@@ -55,6 +55,19 @@ class ApprovalKind:
                 `is_lasting` if the approval is for good.
         """
         store_decision(self.peer, approval)
+
+    def approve_fields(self, approval: Approval, options: DecisionOptions) -> Approval:
+        """Apply the user's approval of a subject that has fields, in place of `decide`.
+
+        Args:
+            approval: As for `decide`.
+            options: The user's choices, which have passed `check_options`.
+
+        Returns:
+            The approval with the corrected fields.
+        """
+        self.decide(approval)
+        return approval
 
     def start_work(self) -> None:
         """Start the processes that the user's decision has made useful."""

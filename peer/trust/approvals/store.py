@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from dataclasses import field
 from typing import Literal
 
@@ -13,6 +14,24 @@ from soma_protocol.records import record
 _COLUMNS = (
     "id, kind, subject, digest, summary, text, decider, state, reason, at, is_lasting, details"
 )
+
+
+@record(kw_only=True)
+class DecisionOptions:
+    """A user's choices about the fields of an approval.
+
+    Attributes:
+        corrections: The new text of each field that is corrected, by its name.
+        max_fields: The fields for which the new rule also allows a smaller number.
+        any_fields: The fields for which the new rule allows any value.
+    """
+
+    corrections: Mapping[str, str] = field(default_factory=dict)
+    max_fields: tuple[str, ...] = ()
+    any_fields: tuple[str, ...] = ()
+
+
+NO_OPTIONS = DecisionOptions()
 
 
 @record
@@ -40,6 +59,10 @@ class Approval(JsonModel):
         sender: The peer that asks. This and the following attributes are not stored.
         agent: The name of the agent that waits for the decision, or "".
         request: The ID of that agent's request that waits for it, or "".
+        requester: The name of the peer that made that request, or "".
+        purpose: The agent's own reason for asking, or "". It is untrusted.
+        fields: The decoded JSON value of each field of a call, by its name. They are untrusted.
+        is_correctable: Whether the user may change the fields.
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
         message_id: The ID of the message with which a steward's mailbox was asked, if any.
@@ -65,6 +88,10 @@ class Approval(JsonModel):
     message_id: str | None = None
     signed: str | None = None
     request: str = ""
+    requester: str = ""
+    purpose: str = ""
+    fields: Row = field(default_factory=dict)
+    is_correctable: bool = False
 
 
 class ApprovalStore(Store):

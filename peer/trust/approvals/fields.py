@@ -1,0 +1,124 @@
+"""Check a user's choices about the fields of an approval, on any of the user's machines.
+
+A field has a name and a JSON value. The user edits it as text, and the value keeps its type.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from peer.home.text import one_line
+from peer.trust.approvals.store import Approval, DecisionOptions
+from soma_protocol.errors import UsageError
+
+MAX_CORRECTION_BYTES = 40_000  # All corrections together fit into one message.
+PLAIN_NUMBER = r"[0-9]{1,30}(\.[0-9]{1,30})?"
+_NAME_CHARS = 60
+
+
+def format_value(value: Any) -> str:
+    """Return the text that a person edits: a string as it is, and any other value as JSON."""
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+
+
+def is_number(value: Any) -> bool:
+    """Return whether a value is plain decimal digits, also in text, so that it can be limited."""
+    return re.fullmatch(PLAIN_NUMBER, format_value(value)) is not None
+
+
+def convert_value(name: str, old: Any, text: str) -> Any:
+    """Return the value of a corrected field, which has the type of the old one.
+
+    Args:
+        name: The field's name, for the error.
+        old: Its present value. None has no type, so it takes JSON, or else the text.
+        text: The user's input, in the form of `format_value`.
+
+    Raises:
+        UsageError: The text is no value of that type.
+    """
+    if isinstance(old, str):
+        return text
+    with suppress(ValueError, RecursionError):
+        value = json.loads(text)
+        if _is_field_value(value) and (old is None or _name_type(value) == _name_type(old)):
+            return value
+    if old is None:
+        return text
+    raise UsageError(
+        f"{one_line(name, _NAME_CHARS)} must remain {_name_type(old)}",
+        f"use the form {one_line(format_value(old), _NAME_CHARS)}",
+    )
+
+
+def _is_field_value(value: Any) -> bool:
+    elements = value if isinstance(value, list) else [value]
+    return value in (None, {}) or all(
+        isinstance(element, str | int) or (isinstance(element, float) and math.isfinite(element))
+        for element in elements
+    )
+
+
+def _name_type(value: Any) -> str:
+    if isinstance(value, bool):
+        return "true or false"
+    if isinstance(value, int | float):
+        return "a number"
+    if isinstance(value, list):
+        return "a list"
+    return "an empty object" if isinstance(value, dict) else "text"
+
+
+def convert_corrections(fields: Mapping[str, Any], texts: Mapping[str, str]) -> dict[str, Any]:
+    """Return the new value of each field that a user's texts change.
+
+    Raises:
+        UsageError: A field does not exist, or its text has the wrong type.
+    """
+    _require_fields(fields, *texts)
+    return {
+        name: convert_value(name, fields[name], text)
+        for name, text in texts.items()
+        if text != format_value(fields[name])
+    }
+
+
+def check_options(approval: Approval, options: DecisionOptions, *, always: bool) -> None:
+    """Raise `UsageError` unless the options of a decision to approve suit an approval.
+
+    Args:
+        approval: The approval, with its original fields.
+        options: The corrections, and the fields that the new rule is to leave open.
+        always: Whether the decision adds a rule.
+    """
+    if options.corrections and not approval.is_correctable:
+        raise UsageError("this approval cannot be corrected", "approve it as it is, or deny it")
+    try:
+        size = len(json.dumps(dict(options.corrections), ensure_ascii=False).encode())
+    except UnicodeEncodeError as error:
+        raise UsageError("a correction is not valid Unicode", "save it as UTF-8") from error
+    if size > MAX_CORRECTION_BYTES:
+        raise UsageError(f"the corrections exceed {MAX_CORRECTION_BYTES:,} bytes", "shorten them")
+    fields = approval.fields | convert_corrections(approval.fields, options.corrections)
+    if (options.max_fields or options.any_fields) and not always:
+        raise UsageError("--max and --any describe a rule", "add --always")
+    _require_fields(fields, *options.max_fields, *options.any_fields)
+    for name in options.max_fields:
+        shown = one_line(name, _NAME_CHARS)
+        if name in options.any_fields:
+            raise UsageError(f"{shown} has both --max and --any", "give one of them")
+        if not is_number(fields[name]):
+            raise UsageError(f"{shown} is not a plain number", "leave out --max, or use --any")
+
+
+def _require_fields(fields: Mapping[str, Any], *names: str) -> None:
+    for name in (name for name in names if name not in fields):
+        raise UsageError(
+            f"this approval has no field {one_line(name, _NAME_CHARS)}",
+            f"use one of {one_line(', '.join(fields), 300)}" if fields else "leave that out",
+        )
