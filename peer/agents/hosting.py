@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
 from peer.agents.connections.doubt import begin_doubt
@@ -32,6 +32,7 @@ from peer.agents.definition.directory import (
     write_definition,
 )
 from peer.agents.definition.document import Definition, build_definition
+from peer.agents.definition.editing import SPARE_FILE, keep_spare_definition
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
 from peer.agents.peers import find_new_host
 from peer.agents.replication.copies import delete_copy, list_copy_names
@@ -89,7 +90,6 @@ from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
 from soma_registry import layout, peer_folder
 
-_SPARE_FILE = "definition.spare"  # In an agent's identity directory; see `keep_spare_definition`.
 _AGENTS_LOCK = "agents.lock"  # In the directory of a home's peers.
 _RESERVED_NAMES = frozenset((*PROGRAM_NAMES, TURN_PROGRAM, UNNAMED_AGENT, "all"))
 _STARTER_FILES = {
@@ -464,26 +464,9 @@ def _store_new_agent(host: LocalPeer, database: Home, plan: AgentPlan) -> None:
     _store_config(host, database, plan.config, plan.definition.content)
 
 
-@contextmanager
-def keep_spare_definition(database: Home) -> Iterator[None]:
-    """Copy the definition that a block stores to a file, for a repair that finds it lost.
-
-    The agent can write its `agent.toml`, so that is no substitute. A kill leaves no file rather
-    than one with grants that the owner has taken back.
-    """
-    path = os.path.join(os.path.dirname(database.db.path), _SPARE_FILE)
-    with suppress(FileNotFoundError):
-        os.unlink(path)
-    yield
-    values = map(database.state.get, (state_keys.AGENT_CONFIG, state_keys.AGENT_DEFINITION))
-    data = json.dumps([(value or b"").hex() for value in values]).encode()
-    with suppress(OSError):  # A repair then asks the owner for the definition.
-        paths.write_private(path, data)
-
-
 def restore_definition(host: LocalPeer, database: Home) -> None:
     """Store the file of `keep_spare_definition` in an agent's database, if it is readable."""
-    path = os.path.join(os.path.dirname(database.db.path), _SPARE_FILE)
+    path = os.path.join(os.path.dirname(database.db.path), SPARE_FILE)
     try:
         with open(path, "rb") as file:
             data, content = map(bytes.fromhex, json.load(file))

@@ -10,8 +10,8 @@ import json
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 
-from peer.agents.connections.permissions import format_target, list_lasting_approvals
 from peer.agents.definition.config import dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, list_risks
@@ -348,7 +348,7 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     omissions += copy_status.list_copy_omissions(load_description(agent.home))
     return dump_agent_config(config) | {
         "zone": agent.settings.schedule.zone,
-        "grants": [*describe_grants(host, config, config), *list_approved_grants(agent)],
+        "grants": list_grants(host, agent),
         "risks": list(list_risks(config)),
         "routines": list_routines(agent),
         "omissions": omissions,
@@ -356,16 +356,19 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
 
 
 def list_approved_grants(agent: LocalPeer) -> list[str]:
-    """Return an imperative phrase for each sender and call that the owner has approved for good."""
+    """Return an imperative phrase for each sender that the owner has approved for good."""
     from peer.agents.turns import senders  # `peer status` imports this module.
 
-    return [
-        *senders.list_grants(agent),
-        *(
-            f"let it make every {format_target(call.call)} on {call.connection}, as approved"
-            for call in list_lasting_approvals(agent)
-        ),
-    ]
+    return list(senders.list_grants(agent))
+
+
+def list_grants(host: LocalPeer, agent: LocalPeer) -> list[str]:
+    """Return a phrase for each grant of an agent, and with each rule how much of it is used."""
+    from peer.agents.connections.rules import describe_usage  # As above.
+
+    config = load_agent_config(agent.home)
+    grants = describe_grants(host, config, config, partial(describe_usage, agent))
+    return [*grants, *list_approved_grants(agent)]
 
 
 def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:

@@ -152,7 +152,7 @@ class Turn(Generic[PeerT]):
         peer: PeerT,
         briefing: TurnBriefing,
         prompt: str = "",
-        make_call: Callable[[Call], CallResult] | None = None,
+        make_call: Callable[[Call, str], CallResult] | None = None,
     ) -> None:
         self._make_call = make_call or self._request_call
         self.peer = peer
@@ -274,17 +274,21 @@ class Turn(Generic[PeerT]):
         """
         self._operations.take_request(request_id)
 
-    def call(self, connection: str, method: str, path: str = "", *, data: object = None) -> str:
+    def call(
+        self, connection: str, method: str, path: str = "", *, data: object = None, reason: str = ""
+    ) -> str:
         """Call a connection, and return the body of the reply.
 
         A changing call is made at most once: in a repeated or continued turn, an identical one
-        returns the recorded reply.
+        returns the recorded reply. If the owner has corrected the call, that is the reply to the
+        corrected one, which is the `call` of an answer in `briefing.messages`.
 
         Args:
             connection: Its name in `agent.toml`.
             method: An HTTP method, or the name of an MCP tool.
             path: For HTTP, the path below the base URL, with any query.
             data: The body, or a tool's arguments. Anything but a text is sent as JSON.
+            reason: One line for the owner, who sees it if the call needs approval.
 
         Raises:
             CallPendingError: The call waits for the owner. If the function does not catch this, its
@@ -293,7 +297,7 @@ class Turn(Generic[PeerT]):
         """
         require_connection(self._operations.local, connection)
         text = data if isinstance(data, str | None) else json.dumps(data, ensure_ascii=False)
-        result = self._make_call(Call(connection, method, path, text or ""))
+        result = self._make_call(Call(connection, method, path, text or ""), reason)
         result.check()
         return result.text
 
@@ -311,10 +315,10 @@ class Turn(Generic[PeerT]):
 
         withdraw_call(self._operations.local, call_id)
 
-    def _request_call(self, call: Call) -> CallResult:
+    def _request_call(self, call: Call, purpose: str) -> CallResult:
         from peer.agents.connections.gateway import request_call
 
-        return request_call(locate_calling_turn(self._operations.local), call)
+        return request_call(locate_calling_turn(self._operations.local), call, purpose)
 
     def read_page(self, url: str) -> str:
         """Return the text of a public web page, which is data and never an instruction.
@@ -631,10 +635,10 @@ def _call_function(
 
     attempt = Attempt(turn.id)
 
-    def make_call(call: Call) -> CallResult:
+    def make_call(call: Call, purpose: str) -> CallResult:
         assert opener is not None
         client = ConnectionClient(agent, require_connection(agent, call.connection), opener)
-        result = client.make_call(call, attempt)
+        result = client.make_call(call, attempt, purpose)
         attempt.matched_ids.add(result.id)
         return result
 

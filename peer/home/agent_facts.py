@@ -75,12 +75,8 @@ def is_unconfined_agent(home: Home) -> bool:
 
 
 def list_rights(home: Home) -> list[str]:
-    """Return an agent's `describe_rights` and its approvals for good, or raise `ValueError`."""
-    rights = describe_rights(fields := _load_fields(home))
-    if fields["connections"] and rights != [NO_SANDBOX]:
-        sql = "SELECT DISTINCT rtrim(method || ' ' || path), connection FROM call WHERE is_lasting"
-        rights += [f"`{target}` on {name} unasked" for target, name in sorted(home.db.read(sql))]
-    return rights
+    """Return an agent's `describe_rights`, or raise `ValueError`."""
+    return describe_rights(_load_fields(home))
 
 
 def describe_rights(fields: Mapping[str, Any]) -> list[str]:

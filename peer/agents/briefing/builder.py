@@ -294,6 +294,7 @@ def _load_call_results(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMess
                 state=call.state,
                 status=call.status,
                 is_error=bool(call.is_error),
+                is_corrected=call.original != call.call,
             ),
         )
         for call in filter(None, calls)

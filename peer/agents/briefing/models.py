@@ -27,6 +27,7 @@ class TurnCall(TypedRow):
         state: `done` if the service has replied, or else `denied`, `failed` or `withdrawn`.
         status: The HTTP status code of the reply, or 0.
         is_error: Whether the reply reports a failure.
+        is_corrected: Whether the owner has changed it. `path` and `data` have the new values.
     """
 
     connection: str
@@ -36,6 +37,7 @@ class TurnCall(TypedRow):
     state: str
     status: int
     is_error: bool
+    is_corrected: bool
 
 
 class HeldCall(TypedRow):

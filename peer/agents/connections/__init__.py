@@ -2,17 +2,21 @@
 
 transport    `Call`, `Reply`, and the interface of the code that reaches a service.
 secrets      An agent's secrets: filled into its owner's templates, and masked in replies.
-paths        The one form of an HTTP call that permission, the journal and the server all see.
+fields       The decoded values of a call, and the owner's corrections of them.
+paths        The one form of a call that permission, the journal and the server all see.
 http         The transport of an HTTP API.
 mcp_client   The transport of an MCP server.
 store        The changing calls.
 results      The result of a call, and its errors.
-permissions  The patterns of `allow`, and the approvals for good.
+permissions  The identity of a connection, and the patterns for a call's target.
+matching     The pure function that decides whether a rule lets a call pass.
+rules        The use of each rule, and the rule that an approval for good adds.
+rule_approvals  The rules in the list of approvals, where the owner revokes them.
 states       A call's state, with its journal entry and the cause that awaits it.
 approvals    The owner's decisions, and the notices about unknown calls and broken connections.
 actions      The calls that a message reports to its reader.
 doubt        The calls that the agent may have made without knowing it.
-calls        The rules by which a call is made, replayed or held.
-gateway      Those rules, served by a turn's process to its command, function or engine.
+calls        The steps by which a call is made, replayed or held.
+gateway      Those steps, served by a turn's process to its command, function or engine.
 withdrawal   A turn's withdrawal of a held call.
 """

@@ -158,7 +158,13 @@ def prepare_report(agent: LocalPeer, request_id: str, address: str) -> Report:
     for journal_id in _list_journal_ids(agent, request_id):
         reported = agent.home[ReportStore].load_outcomes(journal_id, report.reader)
         entries += [
-            Entry(journal_id, call.id, describe_call(agent, call), 0, bool(call.is_approved))
+            Entry(
+                journal_id,
+                call.id,
+                describe_call(agent, call),
+                0,
+                bool(call.is_approved or call.approved_until),
+            )
             for call in agent.home[CallStore].list_in_journal(journal_id)
             if reported.get(call.id) != call.outcome
         ]
@@ -256,6 +262,8 @@ def describe_call(agent: LocalPeer, call: StoredCall) -> ReportedCall:
         remark = f"HTTP {call.status}" if call.status else "not sent" * (call.state != "done")
     elif call.outcome == "denied" and call.state != "denied":
         remark = call.state
+    if call.original != call.call:
+        remark = ", ".join(filter(None, [remark, "corrected"]))
     return ReportedCall(
         id=call.id,
         connection=call.connection,

@@ -6,14 +6,23 @@ decision is stored with the call, so that it goes when the agent is removed.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
 from peer.agents.connections.actions import attach_journal, describe_call
-from peer.agents.connections.paths import list_repeated_fields
-from peer.agents.connections.permissions import format_target, list_lasting_approvals
+from peer.agents.connections.fields import (
+    Field,
+    correct_call,
+    dump_values,
+    parse_fields,
+    require_readable,
+)
+from peer.agents.connections.paths import normalize_call
+from peer.agents.connections.permissions import CALLS_PER_DAY
+from peer.agents.connections.results import require_connection
 from peer.agents.connections.states import (
+    MAX_HELD_CHARS,
     describe_content,
     find_obsolete_calls,
     find_withdrawal_reason,
@@ -23,7 +32,10 @@ from peer.agents.connections.states import (
     save_call,
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
+from peer.agents.connections.transport import Call
+from peer.agents.definition.config import Connection, load_agent_config
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
+from peer.agents.turns.causes import get_text
 from peer.agents.turns.new_mail import find_joined_ids
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
@@ -32,12 +44,13 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import one_line, truncate
 from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
-from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import ActionList, Note
 from soma_protocol.records import replace
 
 _MAX_NOTICE_CHARS = 500
+_TITLE_CHARS = 120
 
 
 def announce_calls(agent: LocalPeer) -> None:
@@ -46,7 +59,7 @@ def announce_calls(agent: LocalPeer) -> None:
         with suppress(SomaError):
             if find_host_folder(agent.folder):
                 with open_host(agent) as host:
-                    require_approval(host, _build_approval(host, agent, call))
+                    require_approval(host, next(_build_approvals(host, agent, [call])))
             mark = partial(_mark_announced, agent, call)
             if call.state == "unknown":
                 _notify_owner(agent, _format_doubt(agent, call), mark, call)
@@ -111,7 +124,12 @@ def clear_problem(agent: LocalPeer, connection: str) -> None:
 
 
 def decide_call(
-    agent: LocalPeer, call: StoredCall, *, approve: bool, is_lasting: bool = False, reason: str = ""
+    agent: LocalPeer,
+    call: StoredCall,
+    *,
+    approve: bool,
+    reason: str = "",
+    corrected: Call | None = None,
 ) -> None:
     """Apply the owner's decision about a held or unknown call.
 
@@ -119,46 +137,94 @@ def decide_call(
         agent: The agent.
         call: The call as the owner was shown it.
         approve: True lets the host send it once, and False denies it.
-        is_lasting: Whether the approval also covers later calls with its method and path.
         reason: The explanation of a denial, for the agent.
+        corrected: The normalized call that is to be sent in its place, if any.
 
     Raises:
         UsageError: The call does not wait for this decision any more.
     """
-    with agent.home.transaction():
+    with agent.home.db.atomic(durable=True):
         current = agent.home[CallStore].find(call.id)
         if current is None or (current.state, current.send_count) != (call.state, call.send_count):
             raise UsageError("this call has already been decided", "see `peer approve`")
+        if corrected is not None and corrected != current.call:
+            original = current.original
+            current = current._replace(original_path=original.path, original_data=original.data)
+            current = current._replace(path=corrected.path, data=corrected.data)
         decided = current._replace(state="approved" if approve else "denied", reason=reason)
-        is_lasting = current.is_lasting or (approve and is_lasting)
-        save_call(agent, decided._replace(is_approved=approve, is_lasting=is_lasting, sent_at=0))
+        save_call(agent, decided._replace(is_approved=approve, sent_at=0))
 
 
-def _describe_scope(call: StoredCall) -> str:
-    return f"every {format_target(call.call)} on {call.connection}"
+def _parse_shown_fields(connection: Connection | None, call: Call) -> list[Field] | None:
+    """Return a call's fields, or None if it has passed unasked and can only be shown as it is."""
+    if connection is None or len(format_call(call)) > MAX_HELD_CHARS:
+        return None
+    try:
+        require_readable(fields := parse_fields(connection, call))
+    except UsageError:
+        return None
+    return fields
+
+
+def _build_approvals(
+    host: LocalPeer, agent: LocalPeer, calls: Sequence[StoredCall], joined_ids: Collection[str] = ()
+) -> Iterator[Approval]:
+    """Yield the calls' approvals, given the requests that have a reply which the agent lacks."""
+    connections = {each.name: each for each in load_agent_config(agent.home).connections}
+    request_ids = [_find_request_id(agent, call) for call in calls]
+    requests = agent.home[TurnStore].load_requests(request_ids)
+    messages = agent.home.messages.get_many(request_ids)
+    for call, request_id in zip(calls, request_ids, strict=True):
+        fields = _parse_shown_fields(connections.get(call.connection), call.call)
+        approval = _build_approval(host, agent, call, fields)
+        notes = [*_list_notes(agent, call, has_new_reply=request_id in joined_ids)]
+        if any(field.source == "text" for field in fields or ()):
+            notes.append("its body cannot be parsed into fields, so it is shown as it is")
+        elif call.data and (
+            names := [each.name for each in fields or () if each.source == "query"]
+        ):
+            notes.append(
+                f"in the URL's query, and not in the body: {one_line(', '.join(names), 80)}"
+            )
+        title = get_text(messages[request_id]) if request_id in messages else ""
+        requester = ""
+        if request := requests.get(request_id):
+            routine = request.routine and f"the routine {request.routine}"
+            requester = agent.short_name(request.requester) if request.requester else routine
+        yield replace(
+            approval,
+            notes=tuple(notes),
+            request=request_id,
+            request_title=one_line(title[: 4 * _TITLE_CHARS], _TITLE_CHARS),
+            requester=requester,
+        )
 
 
 def _build_approval(
-    host: LocalPeer, agent: LocalPeer, call: StoredCall, joined_ids: Collection[str] = ()
+    host: LocalPeer, agent: LocalPeer, call: StoredCall, fields: Sequence[Field] | None
 ) -> Approval:
-    """Return a call's approval, given the requests that have a reply which the agent lacks."""
     subject, text, content = describe_content(agent.name, call)
     summary = f"{agent.name} wants to change something in {call.connection}"
     if call.is_in_doubt:
         summary = f"{agent.name} may have sent this to {call.connection}, and asks to send it AGAIN"
+    offers_rule = fields is not None and not call.reason and "*" not in call.method
+    offers_rule &= all(field.source != "text" for field in fields or ())
+    scope = f"such calls, {CALLS_PER_DAY} times a day"
+    details = {"lasting": scope} if offers_rule else {}
     approval = build_approval(
-        host,
-        CALL,
-        subject,
-        summary,
-        text,
-        content=content,
-        details={} if call.reason else {"lasting": _describe_scope(call)},
-        agent=agent.name,
+        host, CALL, subject, summary, text, content=content, details=details, agent=agent.name
     )
-    request_id = _find_request_id(agent, call)
-    notes = _list_notes(agent, call, has_new_reply=request_id in joined_ids)
-    return replace(approval, notes=tuple(notes), request=request_id)
+    if fields is None:
+        return replace(approval, purpose=call.purpose)
+    path, has_query, _ = call.path.partition("?")
+    target = format_call(call.call._replace(path=path + ("?…" if has_query else ""), data=""))
+    return replace(
+        approval,
+        text=target,
+        purpose=call.purpose,
+        fields=dump_values(fields),
+        is_correctable=bool(fields) and not call.is_in_doubt,
+    )
 
 
 def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
@@ -173,22 +239,14 @@ def _list_notes(agent: LocalPeer, call: StoredCall, *, has_new_reply: bool) -> I
         yield f"it may have taken effect; check in {call.connection}, and deny this if it has"
     elif call.reason:
         yield call.reason
+    if call.exceeded_limit and not call.is_in_doubt:
+        yield call.exceeded_limit
     if has_new_reply or agent.home[CallStore].has_new_input(call):
         yield f"its request has newer input, which {agent.name} has yet to deal with"
     other = agent.home[CallStore].find(call.identical_id) if call.identical_id else None
     if other and (other.send_count or other.state in OPEN_STATES):
         state = "was sent" if other.send_count else "also waits"
         yield f"an identical call {state} for the request {_find_request_id(agent, other)[:8]}"
-    if names := one_line(", ".join(list_repeated_fields(call.call)), 80):
-        yield f"it sets these fields MORE THAN ONCE, and any value may count: {names}"
-
-
-def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
-    summary = f"{agent.name} may change something in {call.connection} without asking"
-    subject = f"{agent.name}/{call.id}/lasting"
-    approval = build_approval(host, CALL, subject, summary, _describe_scope(call))
-    note = f"to revoke it: peer approve {approval.id} --deny"
-    return replace(approval, state="approved", notes=(note,))
 
 
 def _list_undecided_calls(agent: LocalPeer) -> list[StoredCall]:
@@ -214,51 +272,67 @@ def list_moving_agents_with_calls(host: LocalPeer) -> list[str]:
 
 
 class CallApprovals(ApprovalKind):
-    """The calls of a peer's agents that wait for the owner, and the approvals for good."""
+    """The calls of a peer's agents that wait for the owner."""
 
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield an approval for each held or unknown call, and each approval for good."""
+        """Yield an approval for each held or unknown call."""
         return (approval for _, _, approval in self._list_subjects())
 
     def decide(self, approval: Approval) -> None:
-        """Let the host send a call, deny it, or revoke an approval for good."""
+        """Let the host send a call, or deny it."""
+        self.approve_fields(approval, NO_OPTIONS)
+
+    def approve_fields(self, approval: Approval, options: DecisionOptions) -> Approval:
+        """Decide a call. Its correction and its new rule take effect together, or not at all."""
+        # Every tick with a held call imports this module, and these are slow to import.
+        from peer.agents.connections.rules import add_rule, build_rule
+
         for agent, call, current in self._list_subjects():
             if current.id != approval.id:
                 continue
             approve = approval.state == "approved"
-            if current.state == "open":
-                decide_call(
-                    agent,
-                    call,
-                    approve=approve,
-                    is_lasting=approval.is_lasting,
-                    reason=approval.reason,
+            connection = require_connection(agent, call.connection)
+            corrected = call.call
+            if options.corrections:
+                corrected = _apply_corrections(connection, call.call, options.corrections)
+                shown = _parse_shown_fields(connection, corrected)
+                changed = _build_approval(
+                    self.peer, agent, call._replace(**corrected._asdict()), shown
                 )
-                with self.peer.home.transaction():
-                    self.peer.home[ApprovalStore].delete(id=approval.id)
-                if approve and not may_send(agent):
-                    self.warnings.append(f"{agent.name} is paused or halted, so the call waits")
-            elif not approve:
-                _revoke_approval(agent, call)
-            return
+                approval = replace(approval, text=changed.text, fields=changed.fields)
+            commit = partial(
+                decide_call,
+                agent,
+                call,
+                approve=approve,
+                reason=approval.reason,
+                corrected=corrected,
+            )
+            if approval.is_lasting and approve:
+                rule = build_rule(connection, corrected, options)
+                self.warnings += add_rule(self.peer, agent, connection, rule, commit)
+            else:
+                commit()
+            with self.peer.home.transaction():
+                self.peer.home[ApprovalStore].delete(id=approval.id)
+            if approve and not may_send(agent):
+                self.warnings.append(f"{agent.name} is paused or halted, so the call waits")
+            return approval
         raise UsageError("this call does not wait any more", "see `peer approve`")
 
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredCall, Approval]]:
         for agent in iter_hosted_agents(self.peer):
-            calls = [] if _is_moving(agent) else _list_undecided_calls(agent)
-            joined_ids = find_joined_ids(self.peer, agent) if calls else ()
-            for call in calls:
-                yield agent, call, _build_approval(self.peer, agent, call, joined_ids)
-            for call in {
-                _describe_scope(call): call for call in list_lasting_approvals(agent)
-            }.values():
-                yield agent, call, _build_lasting_approval(self.peer, agent, call)
+            if calls := [] if _is_moving(agent) else _list_undecided_calls(agent):
+                joined_ids = find_joined_ids(self.peer, agent)
+                approvals = _build_approvals(self.peer, agent, calls, joined_ids)
+                for call, approval in zip(calls, approvals, strict=True):
+                    yield agent, call, approval
 
 
-def _revoke_approval(agent: LocalPeer, approved: StoredCall) -> None:
-    with agent.home.transaction():
-        for call in agent.home[CallStore].list_lasting():
-            if _describe_scope(call) == _describe_scope(approved):
-                agent.home[CallStore].save(call._replace(is_lasting=False))
+def _apply_corrections(connection: Connection, call: Call, texts: Mapping[str, str]) -> Call:
+    corrected = normalize_call(connection, correct_call(connection, call, texts))
+    if len(format_call(corrected)) > MAX_HELD_CHARS:
+        raise UsageError(f"the corrected call has over {MAX_HELD_CHARS:,} characters", "shorten it")
+    return corrected

@@ -5,7 +5,8 @@ A read is sent as it is. A changing call is first compared with the stored ones 
 1. If its journal has an identical call, the caller gets its state, or its result once.
 2. It is refused if an identical call is open for another input of its request, or for another slot
    of its routine.
-3. It is held if the owner has not permitted it, or if it is in doubt (`doubt.py`).
+3. It takes over the approval of an identical call that the service has turned away. Without one,
+   it is held if no rule lets it pass (`matching.py`), or if it is in doubt (`doubt.py`).
 4. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
    is done, unknown, or was never sent.
 """
@@ -27,16 +28,25 @@ from peer.agents.connections.approvals import (
     report_problem,
 )
 from peer.agents.connections.doubt import explain_doubt
+from peer.agents.connections.fields import parse_fields, require_readable
 from peer.agents.connections.http import HttpTransport
+from peer.agents.connections.matching import match_call
 from peer.agents.connections.paths import normalize_call
-from peer.agents.connections.permissions import find_connection, hash_connection, is_permitted
+from peer.agents.connections.permissions import (
+    covers_target,
+    find_connection,
+    hash_connection,
+    is_declared_read,
+)
 from peer.agents.connections.results import CallResult
+from peer.agents.connections.rules import load_history
 from peer.agents.connections.secrets import mask_formats, mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
     MAX_HELD_CHARS,
     MAX_JOURNAL_CHARS,
     await_call,
+    describe_correction,
     describe_outcome,
     find_withdrawal_reason,
     format_call,
@@ -49,7 +59,6 @@ from peer.agents.connections.states import (
 )
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import (
-    READING_METHODS,
     Call,
     NoReplyError,
     NotSentError,
@@ -59,17 +68,18 @@ from peer.agents.connections.transport import (
     Transport,
 )
 from peer.agents.definition.config import Connection
+from peer.agents.definition.rules import hash_rule
 from peer.agents.journal.store import READ, JournalStore
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.home.local_peer import LocalPeer
-from peer.home.text import truncate
-from soma_protocol import canonical
+from peer.home.text import one_line, truncate
+from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
-MAX_DATA_CHARS = 1_000_000
 MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in approvals.
 MAX_RECORDED_READS = 50  # For each attempt.
 _READ_CHARS = 400
+_PURPOSE_CHARS = 300
 # These replies say that the service has not looked at the call, so they are no result (CALL-8).
 _NOT_NOW = (HTTPStatus.UNAUTHORIZED, HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 _NO_REPLY = Reply("")
@@ -145,8 +155,13 @@ class ConnectionClient:
             clear_problem(self._agent, self._connection.name)
         return listing
 
-    def make_call(self, call: Call, attempt: Attempt) -> CallResult:
+    def make_call(self, call: Call, attempt: Attempt, purpose: str = "") -> CallResult:
         """Make, replay or hold a turn's call. The caller adds the result's id to the attempt.
+
+        Args:
+            call: The call.
+            attempt: The run that makes it.
+            purpose: The agent's reason, which the owner sees if the call is held.
 
         Raises:
             UsageError: The call is invalid, or the turn has ended.
@@ -154,23 +169,23 @@ class ConnectionClient:
             HumanNeededError: The agent is paused or halted.
         """
         agent = self._agent
-        call = self._normalize(call)
-        is_read = bool(call.path) and call.method in READING_METHODS
+        call = normalize_call(self._connection, call)
         with agent.home.transaction(durable=False):
             turn = self._require_turn(attempt)
+            is_read = is_declared_read(self._connection, call)
             earlier = None if is_read else self._replay(call, turn, attempt)
             earlier = earlier or (None if is_read else _refuse_duplicate(agent, call, turn))
         if earlier is not None:
             return earlier
         try:
             listing = self._connect()
-            if is_read or self._is_read_only_tool(call, listing):
+            if self._is_read_only_tool(call, listing) or is_read:
                 return self._read(call, attempt)
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
         read_orders(agent)
         with agent.home.transaction():
-            stored = self._store_call(call, attempt)
+            stored = self._store_call(call, attempt, one_line(purpose, _PURPOSE_CHARS))
         reply = _NO_REPLY
         if stored.state == "sending":
             stored, reply = self._send_stored(stored)
@@ -215,6 +230,7 @@ class ConnectionClient:
                 return
             if call.is_retrying and not may_retry(agent, call):
                 return
+            call = call._replace(approved_until=agent.clock.wall_ms() + DAY_MS)
             if problem:
                 self._record_not_sent(call, problem)
                 return
@@ -222,31 +238,8 @@ class ConnectionClient:
             call = save_call(agent, call._replace(state="sending", send_count=call.send_count + 1))
         self._send_stored(call)
 
-    def _normalize(self, call: Call) -> Call:
-        """Return a call in the one form that is matched, shown to the owner and sent."""
-        if len(call.path) + len(call.data) > MAX_DATA_CHARS:
-            raise UsageError(f"the call has over {MAX_DATA_CHARS:,} characters", "send less")
-        try:
-            "".join(call).encode()
-        except UnicodeEncodeError as error:
-            raise UsageError("the call is not valid Unicode", "encode binary data") from error
-        if self._connection.url:
-            return normalize_call(self._connection, call)
-        try:
-            arguments = json.loads(call.data or "{}")
-            data = json.dumps(arguments, ensure_ascii=False, sort_keys=True, allow_nan=False)
-            data.encode()
-        except (ValueError, RecursionError):
-            arguments = None
-        if call.path or not isinstance(arguments, dict):
-            raise UsageError(
-                f"{call.connection} is an MCP server",
-                "give a tool's name without a path, and its arguments as a JSON object",
-            )
-        return call._replace(data=data)
-
     def _is_read_only_tool(self, call: Call, listing: ToolListing) -> bool:
-        """Return whether a tool is both marked as read-only and permitted."""
+        """Return whether a tool is both marked as read-only and allowed without a limit."""
         tools = {tool.name: tool for tool in listing.tools}
         if not tools:
             return False
@@ -254,7 +247,9 @@ class ConnectionClient:
             raise NotFoundError(
                 f"{call.connection} has no tool {call.method[:80]}", f"use {', '.join(tools)}"
             )
-        return tools[call.method].is_read_only and is_permitted(self._agent, self._connection, call)
+        return tools[call.method].is_read_only and any(
+            isinstance(rule, str) and covers_target(rule, call) for rule in self._connection.allow
+        )
 
     def _require_turn(self, attempt: Attempt) -> TurnRecord:
         agent = self._agent
@@ -273,7 +268,7 @@ class ConnectionClient:
                 f"the owner has changed {self._connection.name}, so the call was not made",
                 "make it in a later turn",
             )
-        self._connection = current  # A pattern that was removed allows nothing from now on.
+        self._connection = current  # A rule that was revoked allows nothing from now on.
         return turn
 
     def _replay(self, call: Call, turn: TurnRecord, attempt: Attempt) -> CallResult | None:
@@ -284,7 +279,7 @@ class ConnectionClient:
         identical = [
             stored
             for stored in store.list_in_journal(turn.journal_id)
-            if stored.call == call and self._may_replay(stored, turn, attempt)
+            if stored.is_identical(call) and self._may_replay(stored, turn, attempt)
         ]
         if not identical:
             return None
@@ -320,48 +315,55 @@ class ConnectionClient:
         is_remembered = bool(attempt.session) and stored.session == attempt.session
         return stored.id in attempt.matched_ids or is_remembered or self._has_finished(stored)
 
-    def _store_call(self, call: Call, attempt: Attempt) -> StoredCall:
+    def _store_call(self, call: Call, attempt: Attempt, purpose: str) -> StoredCall:
         """Record a new changing call as `held` or as `sending`."""
         agent = self._agent
         turn = self._require_turn(attempt)
-        store = agent.home[CallStore]
-        key = derive_idempotency_key(agent, call, turn)
-        digest = hash_connection(self._connection)
-        # An approval is not used up by an attempt that has changed nothing.
-        is_approved = any(
-            (earlier.idempotency_key, earlier.connection_digest) == (key, digest)
-            for earlier in store.list_in_journal(turn.journal_id)
-            if earlier.state == "failed" and earlier.is_approved
+        new = StoredCall(
+            canonical.encode_base32(agent.entropy.random_bytes(16)),
+            turn.journal_id,
+            0,
+            *call,
+            hash_connection(self._connection),
+            turn.id,
+            "sending",
+            send_count=1,
+            idempotency_key=derive_idempotency_key(agent, call, turn),
+            sent_at=agent.clock.wall_ms(),
+            purpose=purpose,
         )
-        is_known = partial(self._is_known, attempt)
-        reason = "" if is_approved else explain_doubt(agent, call, turn, is_known)
-        is_held = bool(reason) or not (is_approved or is_permitted(agent, self._connection, call))
-        if is_held and len(format_call(call)) > MAX_HELD_CHARS:
+        new = _take_unused_approval(agent, new) or self._apply_rules(new, turn, attempt)
+        text = truncate(format_call(new.call), MAX_JOURNAL_CHARS)
+        entry_id = agent.home[JournalStore].add_entry(turn.id, CALL, text=text)
+        return save_call(agent, new._replace(entry_id=entry_id))
+
+    def _apply_rules(self, new: StoredCall, turn: TurnRecord, attempt: Attempt) -> StoredCall:
+        """Return a new call with the rule that lets it pass, or else as a held one."""
+        agent, call = self._agent, new.call
+        store = agent.home[CallStore]
+        doubt = explain_doubt(agent, call, turn, partial(self._is_known, attempt))
+        verdict = match_call(self._connection, call, load_history(agent, self._connection))
+        if verdict.rule is not None and not doubt:
+            return new._replace(rule_hash=hash_rule(verdict.rule))
+        if len(format_call(call)) > MAX_HELD_CHARS:
             raise UsageError(
                 f"the call needs approval, but has over {MAX_HELD_CHARS:,} characters",
                 "make it shorter, or tell your owner",
             )
-        if is_held and len(store.list_open()) >= MAX_OPEN_CALLS:
+        require_readable(parse_fields(self._connection, call))
+        if len(store.list_open()) >= MAX_OPEN_CALLS:
             raise UsageError(
                 f"the call needs approval, but {MAX_OPEN_CALLS} already wait for that",
                 "end your turn, and make it when they are decided",
             )
-        text = truncate(format_call(call), MAX_JOURNAL_CHARS)
-        stored = StoredCall(
-            canonical.encode_base32(agent.entropy.random_bytes(16)),
-            turn.journal_id,
-            agent.home[JournalStore].add_entry(turn.id, CALL, text=text),
-            *call,
-            digest,
-            turn.id,
-            "held" if is_held else "sending",
-            reason,
-            send_count=0 if is_held else 1,
-            idempotency_key=key,
-            sent_at=0 if is_held else agent.clock.wall_ms(),
-            identical_id=store.find_identical_id(call, turn.journal_id) if is_held else "",
+        return new._replace(
+            state="held",
+            reason=doubt,
+            exceeded_limit=verdict.reason,
+            send_count=0,
+            sent_at=0,
+            identical_id=store.find_identical_id(call, turn.journal_id),
         )
-        return save_call(agent, stored)
 
     def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Reply]:
         """Send a call that is committed as `sending`. Return its outcome, and the reply."""
@@ -372,7 +374,7 @@ class ConnectionClient:
         except (NotSentError, NoReplyError) as error:
             reply = error
         with agent.home.transaction():
-            current = agent.home[CallStore].find(call.id) or call  # `is_lasting` may be revoked.
+            current = agent.home[CallStore].find(call.id) or call
             stored = self._record_reply(current._replace(send_count=call.send_count), reply)
         return stored, reply if isinstance(reply, Reply) else _NO_REPLY
 
@@ -449,15 +451,36 @@ def derive_idempotency_key(agent: LocalPeer, call: Call, turn: TurnRecord) -> st
     turns = agent.home[TurnStore].list_journal_turns(turn.journal_id)
     first: dict[str, str] = next((row for each in turns for row in json.loads(each.causes)), {})
     earlier = agent.home[CallStore].list_in_journal(turn.journal_id)
-    count = sum(stored.call == call and stored.send_count > 0 for stored in earlier)
+    count = sum(stored.is_identical(call) and stored.send_count > 0 for stored in earlier)
     text = json.dumps([agent.name, first.get("kind"), first.get("id"), *call, count])
     return canonical.encode_base32(sha256(text.encode()).digest()[:16])
+
+
+def _take_unused_approval(agent: LocalPeer, new: StoredCall) -> StoredCall | None:
+    """Return a new call with the approval of an identical one that has failed, or None (CALL-8)."""
+    store, turns = agent.home[CallStore], agent.home[TurnStore]
+    for failed in store.list_unused_approvals(agent.clock.wall_ms()):
+        if not failed.is_identical(new.call) or failed.connection_digest != new.connection_digest:
+            continue
+        turn = turns.find_turn(failed.turn_id)
+        request = turns.find_request(turn.request_id) if turn else None
+        if request and request.cancelled_at:
+            continue
+        store.save(failed._replace(approved_until=0))
+        return new._replace(
+            path=failed.path,
+            data=failed.data,
+            original_path=failed.original_path,
+            original_data=failed.original_data,
+            approved_until=failed.approved_until,
+        )
+    return None
 
 
 def _refuse_duplicate(agent: LocalPeer, call: Call, turn: TurnRecord) -> CallResult | None:
     """Return the refusal of a call that is open for the same work already, or None (CALL-10)."""
     store = agent.home[CallStore]
-    identical = [stored for stored in store.list_open() if stored.call == call]
+    identical = [stored for stored in store.list_open() if stored.is_identical(call)]
     related = store.list_of_other_inputs(turn.request_id, turn.journal_id) if identical else []
     for other in identical:
         if other in related or store.is_same_slot_work(turn.journal_id, other.journal_id):
@@ -480,6 +503,7 @@ def _build_result(call: StoredCall, attempt: Attempt) -> CallResult:
         call.id,
         call.status,
         bool(call.is_error),
+        correction=describe_correction(call),
     )
 
 

@@ -61,9 +61,9 @@ def explain_doubt(
         if (has_effect and is_unmatched) or (earlier.is_in_doubt and _is_alike(earlier, call)):
             return _REWORDED
     for earlier in store.list_of_other_inputs(turn.request_id, turn.journal_id):
-        if earlier.send_count and earlier.call == call:
+        if earlier.send_count and earlier.is_identical(call):
             return _REPEATED
-        if earlier.state == "denied" and earlier.call == call:  # Perhaps because it was made.
+        if earlier.state == "denied" and earlier.is_identical(call):  # Perhaps because it was made.
             return _DENIED
         if earlier.send_count and earlier.state in OPEN_STATES and _is_alike(earlier, call):
             return _REWORDED
@@ -73,10 +73,11 @@ def explain_doubt(
 
 def _is_alike(earlier: StoredCall, call: Call) -> bool:
     """Return whether two calls have the same connection, and method and path or tool."""
-    endpoints = {
-        (each.connection, each.method, each.path.partition("?")[0]) for each in (earlier.call, call)
-    }
-    return len(endpoints) == 1
+    new, *old = (
+        (each.connection, each.method, each.path.partition("?")[0])
+        for each in (call, earlier.call, earlier.original)
+    )
+    return new in old
 
 
 def _find_run(agent: LocalPeer, journal_id: int) -> tuple[StoredRoutine, str]:
@@ -95,7 +96,7 @@ def _describe_loss(until_ms: int) -> str:
     )
 
 
-def begin_doubt(home: Home, until_ms: int) -> None:
+def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> None:
     """Record that an agent's database may lack what it did up to a time. Requires a transaction.
 
     That is so after a restore or a repair, and whenever another machine may have run the agent.
@@ -104,7 +105,11 @@ def begin_doubt(home: Home, until_ms: int) -> None:
     Args:
         home: The agent's database.
         until_ms: The wall-clock time.
+        has_all_calls: Whether its old machine has handed it over. Otherwise the daily limits of its
+            rules count as used up for a day.
     """
+    if not has_all_calls:
+        home.state.put(state_keys.CALLS_LOST_UNTIL, until_ms)
     home.state.put(state_keys.DOUBT_UNTIL, until_ms)
     # The clock that dated the inputs may have been ahead.
     home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", until_ms)
@@ -127,5 +132,10 @@ def doubt_until_admission(agent: LocalPeer) -> None:
     state = agent.home.state
     if roster := get_authorization(agent).roster:
         admitted_at = min(roster.at, agent.clock.wall_ms())
-        begin_doubt(agent.home, max(state.get(state_keys.DOUBT_UNTIL), admitted_at))
+        moved_at = state.get(state_keys.DOUBT_AWAITS_ADMISSION)
+        begin_doubt(
+            agent.home,
+            max(state.get(state_keys.DOUBT_UNTIL), admitted_at),
+            has_all_calls=state.get(state_keys.CALLS_LOST_UNTIL) < moved_at,
+        )
         state.delete(state_keys.DOUBT_AWAITS_ADMISSION)

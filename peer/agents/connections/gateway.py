@@ -20,11 +20,11 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any
 
 from peer.agents.connections.calls import (
-    MAX_DATA_CHARS,
     Attempt,
     ConnectionClient,
     open_transport,
 )
+from peer.agents.connections.paths import MAX_DATA_CHARS
 from peer.agents.connections.results import CallResult
 from peer.agents.connections.store import OPEN_STATES, CallStore
 from peer.agents.connections.transport import Call, NotSentError, Tool, ToolListing
@@ -48,8 +48,8 @@ _ERRORS = {
     kind.__name__: kind for kind in (UsageError, NotFoundError, HumanNeededError, NotSentError)
 }
 
-# With the monotonic time of its arrival. A call without a method asks for the connection's tools.
-_Request = tuple["Channel", Call, int]
+# With its purpose, and the monotonic time of its arrival. A call without a method asks for tools.
+_Request = tuple["Channel", Call, str, int]
 
 
 class Gateway:
@@ -109,13 +109,13 @@ class Gateway:
                 channel = stack.enter_context(listener.accept())
                 if not channel.poll(_REQUEST_TIMEOUT_S):
                     continue
-                token, *fields = json.loads(channel.recv_bytes(_MAX_REQUEST_BYTES))
+                token, purpose, *fields = json.loads(channel.recv_bytes(_MAX_REQUEST_BYTES))
                 call = Call(*map(str, fields))
                 if hmac.compare_digest(token, self._token) and call.connection in self._connections:
                     self._queued_calls.append(call)
                     self.unreported_calls.append(call)
                     received_ms = self._agent.clock.monotonic_ms()
-                    self._get_queue(call.connection).put((channel, call, received_ms))
+                    self._get_queue(call.connection).put((channel, call, str(purpose), received_ms))
                     stack.pop_all()
 
     def _get_queue(self, name: str) -> SimpleQueue[_Request | None]:
@@ -135,19 +135,19 @@ class Gateway:
             opener = partial(open_transport, agent, stack.enter_context(open_host(agent)))
             client = stack.enter_context(closing(ConnectionClient(agent, connection, opener)))
             while (request := queue.get()) is not None:
-                channel, call, received_ms = request
+                channel, call, purpose, received_ms = request
                 self._queued_calls.remove(call)
                 with channel, suppress(OSError, EOFError):
                     # A caller that has given up may try again, so its call must not be made.
                     if not (self._is_closing or channel.poll()):
-                        self._answer(client, channel, call, received_ms)
+                        self._answer(client, channel, call, purpose, received_ms)
 
     def _answer(
-        self, client: ConnectionClient, channel: Channel, call: Call, received_ms: int
+        self, client: ConnectionClient, channel: Channel, call: Call, purpose: str, received_ms: int
     ) -> None:
         attempt = self.attempt
         try:
-            value = client.make_call(call, attempt) if call.method else client.connect()
+            value = client.make_call(call, attempt, purpose) if call.method else client.connect()
         except SomaError as error:
             reply = {"error": [type(error).__name__, error.problem, error.remedy]}
             channel.send_bytes(json.dumps(reply).encode())
@@ -182,8 +182,8 @@ def _drop_requests(queue: SimpleQueue[_Request | None]) -> None:
             request[0].close()
 
 
-def request_call(turn_folder: str, call: Call) -> CallResult:
-    """Have the gateway of the turn in a directory make a call.
+def request_call(turn_folder: str, call: Call, purpose: str = "") -> CallResult:
+    """Have the gateway of the turn in a directory make a call, for the agent's `purpose`.
 
     Raises:
         UsageError: The call is invalid, or the turn has ended.
@@ -193,7 +193,7 @@ def request_call(turn_folder: str, call: Call) -> CallResult:
     """
     if not call.method:
         raise UsageError("the call has no method or tool", "name one")
-    return CallResult(*_request(turn_folder, call))
+    return CallResult(*_request(turn_folder, call, purpose))
 
 
 def request_tools(turn_folder: str, connection: str) -> ToolListing:
@@ -202,7 +202,7 @@ def request_tools(turn_folder: str, connection: str) -> ToolListing:
     return ToolListing([Tool(*tool) for tool in tools], instructions)
 
 
-def _request(turn_folder: str, call: Call) -> Any:
+def _request(turn_folder: str, call: Call, purpose: str = "") -> Any:
     try:
         with open(os.path.join(turn_folder, _ADDRESS_FILE), "rb") as file:
             address, token = json.load(file)
@@ -211,7 +211,7 @@ def _request(turn_folder: str, call: Call) -> Any:
         raise UsageError("this turn has no gateway, so the call was not made") from error
     try:
         with channel:
-            channel.send_bytes(json.dumps([token, *call]).encode())
+            channel.send_bytes(json.dumps([token, purpose, *call]).encode())
             reply = json.loads(channel.recv_bytes())
     except (OSError, EOFError) as error:
         raise SomaError(

@@ -10,7 +10,6 @@ from __future__ import annotations
 import base64
 import codecs
 import http.client
-import json
 import re
 import socket
 import ssl
@@ -22,6 +21,7 @@ from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 
+from peer.agents.connections.fields import get_content_type
 from peer.agents.connections.paths import normalize_call, split_query
 from peer.agents.connections.secrets import (
     encode_for_path,
@@ -48,7 +48,6 @@ _MAX_CONNECT_S = 15.0
 _MAX_REDIRECTS = 5
 _REDIRECTS = (301, 302, 303, 307, 308)
 _SHOWN_HEADERS = r"(?i)link|location|retry-after|x-(wp-)?(total.*|next-page)"
-_FORM = r"[\w.%\[\]-]+=[^\s&]*(&[\w.%\[\]-]+=[^\s&]*)*"
 
 
 class _Response(NamedTuple):
@@ -89,7 +88,7 @@ class HttpTransport:
         base = self._fill_base()
         headers = {"user-agent": version.NAME, "accept": "application/json, */*;q=0.8"}
         if call.data:
-            headers["content-type"] = _guess_content_type(call.data)
+            headers["content-type"] = get_content_type(self._connection, call.data)
         if idempotency_key:
             headers["idempotency-key"] = idempotency_key
         headers |= self._fill_headers()
@@ -223,14 +222,6 @@ def _get_origin(url: SplitResult) -> tuple[str, str, int]:
 
 def _format_basic(login: str) -> str:
     return f"Basic {base64.b64encode(login.encode()).decode()}"
-
-
-def _guess_content_type(body: str) -> str:
-    with suppress(ValueError, RecursionError):
-        json.loads(body)
-        return "application/json"
-    is_form = re.fullmatch(_FORM, body)
-    return "application/x-www-form-urlencoded" if is_form else "text/plain; charset=utf-8"
 
 
 def _open_connection(base: SplitResult) -> http.client.HTTPConnection:

@@ -1,4 +1,4 @@
-"""Bring an HTTP call into the one form that permission, the journal and the server all see.
+"""Bring a call into the one form that permission, the journal and the server all see.
 
 Servers and their proxies disagree about dot segments, encoded separators and parameters that
 replace the method. Anything that they could read differently from `allow` is refused.
@@ -9,16 +9,16 @@ from __future__ import annotations
 import json
 import re
 import unicodedata
-from collections import Counter
 from contextlib import suppress
 from urllib.parse import quote, unquote, unquote_plus, urlsplit
 
+from peer.agents.connections.fields import load_json
 from peer.agents.connections.transport import READING_METHODS, Call
 from peer.agents.definition.config import Connection
-from peer.home.validation import check_utf8
 from soma_protocol.errors import UsageError
 
 METHODS = (*READING_METHODS, "POST", "PUT", "PATCH", "DELETE")
+MAX_DATA_CHARS = 1_000_000
 _MAX_PATH_CHARS = 8_000
 _MAX_BODY_BYTES = 1 << 20
 _PATH_PUNCTUATION = "!$&'()+,=:@"  # With `*` or `[`, an approved path would become a pattern.
@@ -29,17 +29,42 @@ _PATH_REMEDY = "give a plain path below the connection's URL, such as /orders?pa
 
 
 def normalize_call(connection: Connection, call: Call) -> Call:
-    """Return an HTTP call with its method in upper case and its path in canonical form.
+    """Return a call in canonical form. Normalizing is idempotent.
 
-    The path starts with `/`, which by itself stands for the base URL. Normalizing is idempotent.
+    An HTTP call has its method in upper case. Its path starts with `/`, which by itself stands for
+    the base URL. A tool's arguments are a JSON object with sorted keys.
 
     Raises:
         UsageError: The call is invalid, could leave the base URL, or could be read as another one.
     """
+    if len(call.path) + len(call.data) > MAX_DATA_CHARS:
+        raise UsageError(f"the call has over {MAX_DATA_CHARS:,} characters", "send less")
+    try:
+        "".join(call).encode()
+    except UnicodeEncodeError as error:
+        raise UsageError("the call is not valid Unicode", "encode binary data") from error
+    return _normalize_request(connection, call) if connection.url else _normalize_arguments(call)
+
+
+def _normalize_arguments(call: Call) -> Call:
+    try:
+        load_json(call.data or "{}")
+        arguments = json.loads(call.data or "{}")
+        data = json.dumps(arguments, ensure_ascii=False, sort_keys=True, allow_nan=False)
+    except (ValueError, RecursionError):
+        arguments = None
+    if call.path or not isinstance(arguments, dict):
+        raise UsageError(
+            f"{call.connection} is an MCP server",
+            "give a tool's name without a path, and its arguments as a JSON object",
+        )
+    return call._replace(data=data)
+
+
+def _normalize_request(connection: Connection, call: Call) -> Call:
     method = call.method.upper()
     if method not in METHODS:
         raise UsageError("the method is unknown", f"use one of {', '.join(METHODS)}")
-    check_utf8(call.path + call.data, "the call")
     if call.data and method in READING_METHODS:
         raise UsageError(f"{method} takes no body", "put the parameters in the path, after `?`")
     if len(call.data.encode()) > _MAX_BODY_BYTES:
@@ -99,16 +124,3 @@ def split_query(query: str) -> list[tuple[str, str]]:
     """Return the decoded name and value of each parameter, as the most lenient server reads it."""
     parameters = (part.partition("=") for part in re.split("[&;]", query) if part)
     return [(unquote_plus(name), unquote_plus(value)) for name, _, value in parameters]
-
-
-def list_repeated_fields(call: Call) -> list[str]:
-    """Return the names that a call sets more than once, in any encoding, except those of lists."""
-    objects: list[list[tuple[str, object]]] = []
-    try:
-        json.loads(call.data, object_pairs_hook=objects.append)
-    except (ValueError, RecursionError):
-        objects = [[(name, value) for name, value in split_query(call.data) if value]]
-    *inner, outer = objects or [[]]
-    groups = [*inner, [*outer, *split_query(call.path.partition("?")[2])]]
-    counts = [Counter(name for name, _ in group) for group in groups]
-    return sorted({name for each in counts for name in each if each[name] > 1 and "[]" not in name})

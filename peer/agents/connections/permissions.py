@@ -1,15 +1,16 @@
-"""Decide whether the owner has permitted a changing call in advance (CALL-2)."""
+"""Identify a call's connection, and compare its target with the owner's patterns."""
 
 from __future__ import annotations
 
 import re
 from hashlib import sha256
 
-from peer.agents.connections.store import CallStore, StoredCall
-from peer.agents.connections.transport import Call
-from peer.agents.definition.config import Connection, dump_fields, load_agent_config
+from peer.agents.connections.transport import READING_METHODS, Call
+from peer.agents.definition.config import Connection, Rule, dump_fields, load_agent_config
 from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical
+
+CALLS_PER_DAY = 10  # Of the rule that an approval for good adds.
 
 
 def find_connection(agent: LocalPeer, name: str) -> Connection | None:
@@ -21,14 +22,8 @@ def find_connection(agent: LocalPeer, name: str) -> Connection | None:
 def hash_connection(connection: Connection) -> str:
     """Return the digest of the settings that decide where a call goes, and as whom."""
     fields = dump_fields(connection) | {"description": "", "allow": ()}
-    del fields["idempotent"]  # Approvals store digests from before this key existed.
+    del fields["idempotent"], fields["reads"]  # Calls store digests from before these keys existed.
     return sha256(canonical.encode(fields)).hexdigest()[:32]
-
-
-def is_connection_unchanged(agent: LocalPeer, call: StoredCall) -> bool:
-    """Return whether a call's connection is still the one for which it was made."""
-    connection = find_connection(agent, call.connection)
-    return connection is not None and hash_connection(connection) == call.connection_digest
 
 
 def format_target(call: Call) -> str:
@@ -36,31 +31,30 @@ def format_target(call: Call) -> str:
     return f"{call.method} {call.path}".rstrip()
 
 
-def matches_pattern(pattern: str, call: Call) -> bool:
-    """Return whether an entry of `allow` covers a call.
+def covers_target(rule: str | Rule, call: Call) -> bool:
+    """Return whether an entry of `allow` is about a call's method and path, or its tool.
 
-    A final `*` matches the rest, including a query. Any other stays within one segment of the path,
-    or `POST /orders/*/notes` would cover `POST /orders/7/refund?next=/notes`.
+    In a string, a final `*` matches the rest, including a query. Any other stays within one segment
+    of the path, or `POST /orders/*/notes` would cover `POST /orders/7/refund?next=/notes`. A table
+    leaves the query to its fields, and none of its `*` leaves a segment.
     """
-    expression = "[^/?]*".join(map(re.escape, pattern.removesuffix("*").split("*")))
-    rest = ".*" if pattern.endswith("*") else ""
+    if isinstance(rule, Rule):
+        return _covers_path(rule.call, call)
+    expression = "[^/?]*".join(map(re.escape, rule.removesuffix("*").split("*")))
+    rest = ".*" if rule.endswith("*") else ""
     return re.fullmatch(expression + rest, format_target(call)) is not None
 
 
-def list_lasting_approvals(agent: LocalPeer) -> list[StoredCall]:
-    """Return the calls that the owner has approved for good, unless their connection changed."""
-    calls = agent.home[CallStore].list_lasting()
-    return [call for call in calls if is_connection_unchanged(agent, call)]
-
-
-def list_allowed_targets(agent: LocalPeer, connection: Connection) -> list[str]:
-    """Return a connection's patterns, followed by the targets that are approved for good."""
-    calls = [call for call in list_lasting_approvals(agent) if call.connection == connection.name]
-    return [*connection.allow, *(format_target(call.call) for call in calls)]
-
-
-def is_permitted(agent: LocalPeer, connection: Connection, call: Call) -> bool:
-    """Return whether a pattern or an approval for good covers a call."""
-    return any(matches_pattern(pattern, call) for pattern in connection.allow) or any(
-        approved.call._replace(data=call.data) == call for approved in list_lasting_approvals(agent)
+def _covers_path(pattern: str, call: Call) -> bool:
+    # A segment is never empty, or `DELETE /orders/*` would cover `DELETE /orders/`.
+    expression = "[^/]*".join(map(re.escape, pattern.split("*"))).replace(
+        "/[^/]*", "/(?=[^/])[^/]*"
     )
+    target = format_target(call).partition("?")[0] if call.path else call.method
+    return re.fullmatch(expression, target) is not None
+
+
+def is_declared_read(connection: Connection, call: Call) -> bool:
+    """Return whether a call changes nothing, by its method or because its owner says so."""
+    is_reading_method = bool(call.path) and call.method in READING_METHODS
+    return is_reading_method or any(_covers_path(pattern, call) for pattern in connection.reads)

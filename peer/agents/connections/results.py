@@ -11,6 +11,7 @@ from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError
 
 MAX_REPLY_CHARS = 40_000  # For a model. Claude Code refuses a result of over 25,000 tokens.
+CORRECTION_NOTICE = "Your owner has corrected the call, and approved only this form of it:"
 WAIT_ADVICE = (
     "do not make it again in any form. Do what does not depend on it, and end your turn; you"
     " continue with its result"
@@ -30,6 +31,7 @@ class CallResult(NamedTuple):
         is_replayed: Whether it is the result of an earlier, identical call.
         images: The images in the reply of an MCP server, as content blocks. They are not recorded.
         headers: The reply's HTTP headers about paging and waiting. They are not recorded either.
+        correction: If the owner has corrected the call, its new form as text, or else "".
     """
 
     state: str
@@ -40,6 +42,7 @@ class CallResult(NamedTuple):
     is_replayed: bool = False
     images: Sequence[Mapping[str, Any]] = ()
     headers: Sequence[tuple[str, str]] = ()
+    correction: str = ""
 
     def check(self) -> None:
         """Raise `CallPendingError` or `CallError`, unless the call has succeeded."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.connections.permissions import find_connection, format_target, hash_connection
-from peer.agents.connections.results import format_failure
+from peer.agents.connections.results import CORRECTION_NOTICE, format_failure
 from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import load_agent_config
@@ -41,7 +41,7 @@ _RETRYING = "Its outcome is unknown, and this machine sends it again with the sa
 _DESCRIPTIONS: dict[CallState, str] = {
     "held": "This machine has not made it, and it waits for the owner's approval",
     "approved": "The owner has approved it, and it is about to be made",
-    "sending": "It has been sent, and the reply has not come yet",
+    "sending": "It is being made, and the reply has not come yet",
     "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",
     "failed": "It has changed nothing, and can be made again",
     "denied": "The owner has denied it, so it was not made",
@@ -67,6 +67,11 @@ def compute_approval_id(agent_name: str, call: StoredCall) -> str:
     return hash_content(CALL, *describe_content(agent_name, call))[0]
 
 
+def describe_correction(call: StoredCall) -> str:
+    """Return a call as text if the owner has corrected it, or else ""."""
+    return format_call(call.call) if call.original != call.call else ""
+
+
 def describe_outcome(call: StoredCall) -> str:
     """Return the body of a successful call's reply, or else a description of its state."""
     if call.state == "done":
@@ -76,7 +81,10 @@ def describe_outcome(call: StoredCall) -> str:
         description = _NOT_RESENT
     elif call.is_retrying:
         description = _RETRYING
-    text = f"{': '.join(filter(None, [description, call.reason])).removesuffix('.')}."
+    elif call.state == "failed" and call.approved_until:
+        description += " within a day, unchanged, without a new approval"
+    reason = call.reason or (call.exceeded_limit if call.state == "held" else "")
+    text = f"{': '.join(filter(None, [description, reason])).removesuffix('.')}."
     reply = truncate(call.reply, _MAX_REFUSAL_CHARS) if call.state in ("failed", "unknown") else ""
     return f"{text}\n{reply}" if reply else text
 
@@ -86,6 +94,8 @@ def store_call(home: Home, call: StoredCall) -> None:
     home[CallStore].save(call)
     if call.state != "sending":  # Without a result, the entry reads as unknown.
         result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)
+        if correction := truncate(describe_correction(call), MAX_JOURNAL_CHARS):
+            result = f"{CORRECTION_NOTICE}\n{correction}\n{result}"
         home[JournalStore].set_result(call.entry_id, result)
 
 

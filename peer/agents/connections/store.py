@@ -6,6 +6,7 @@ from typing import Literal
 
 from peer.agents.connections.transport import Call
 from peer.home.storage.database import Store, make_placeholders
+from soma_protocol import DAY_MS
 from soma_protocol.messages import CallOutcome
 from soma_protocol.records import NamedTuple
 
@@ -39,7 +40,6 @@ class StoredCall(NamedTuple):
         is_error: Whether the reply reports a failure.
         due_at: The wall-clock time at which the host starts a process to send it, once approved.
         is_approved: Whether the owner has approved it, so that the host sends it, and no turn.
-        is_lasting: Whether that approval covers later calls with this method and path.
         is_announced: Whether the owner has been asked about its present state.
         session: The engine's conversation that contains its result, or "".
         changed_at: The wall-clock time at which it got its state.
@@ -47,6 +47,13 @@ class StoredCall(NamedTuple):
         sent_at: The wall-clock time at which a turn or an approval had it sent, or 0. The host's
             own retries leave it unchanged.
         identical_id: If it was held, the latest identical call of another journal, or "".
+        purpose: The agent's own reason for it, or "".
+        rule_hash: The result of `hash_rule` for the rule that has let it pass, or "".
+        exceeded_limit: If it was held although a rule covers its target, the reason.
+        approved_until: The wall-clock time until which its approval passes to an identical call if
+            it fails, or 0.
+        original_path: If the owner has corrected it, the path that the agent gave, or else None.
+        original_data: Likewise for the data.
     """
 
     id: str
@@ -66,18 +73,34 @@ class StoredCall(NamedTuple):
     is_error: bool = False
     due_at: int = 0
     is_approved: bool = False
-    is_lasting: bool = False
     is_announced: bool = False
     session: str = ""
     changed_at: int = 0
     idempotency_key: str = ""
     sent_at: int = 0
     identical_id: str = ""
+    purpose: str = ""
+    rule_hash: str = ""
+    exceeded_limit: str = ""
+    approved_until: int = 0
+    original_path: str | None = None
+    original_data: str | None = None
 
     @property
     def call(self) -> Call:
         """The part that is sent."""
         return Call(self.connection, self.method, self.path, self.data)
+
+    @property
+    def original(self) -> Call:
+        """The call as the agent made it, before any correction."""
+        if self.original_path is None:
+            return self.call
+        return self.call._replace(path=self.original_path, data=self.original_data or "")
+
+    def is_identical(self, call: Call) -> bool:
+        """Return whether a new call repeats this one, as it was made or as it was corrected."""
+        return call in (self.call, self.original)
 
     @property
     def subject(self) -> str:
@@ -172,7 +195,8 @@ class CallStore(Store):
     def find_identical_id(self, call: Call, journal_id: int) -> str:
         """Return the latest identical call of another journal that is open or was sent, or ""."""
         row = self._db.read_one(
-            "SELECT id FROM call WHERE (connection, method, path, data) = (?, ?, ?, ?)"
+            "SELECT id FROM call WHERE (connection, method) = (?, ?)"
+            " AND (?, ?) IN (VALUES (path, data), (original_path, original_data))"
             f" AND journal_id <> ? AND (send_count OR {_IS_OPEN}) ORDER BY entry_id DESC LIMIT 1",
             *call,
             journal_id,
@@ -195,7 +219,11 @@ class CallStore(Store):
 
     def revoke_unused_approvals(self) -> None:
         """Let the repeat of an approved call that has failed need a new approval."""
-        self._db.write("UPDATE call SET is_approved = 0 WHERE state = 'failed' AND is_approved")
+        self._db.write("UPDATE call SET approved_until = 0 WHERE approved_until")
+
+    def list_unused_approvals(self, now_ms: int) -> list[StoredCall]:
+        """Return the approved calls that have failed, and whose approval is still valid."""
+        return self._select("state = 'failed' AND approved_until > ?", now_ms)
 
     def list_changed_since(self, since_ms: int) -> list[StoredCall]:
         """Return the calls that have got their state since a wall-clock time, newest first."""
@@ -203,15 +231,18 @@ class CallStore(Store):
         rows = self._db.read(f"{sql} ORDER BY changed_at DESC, entry_id DESC", since_ms)
         return [StoredCall(*row) for row in rows]
 
-    def list_lasting(self) -> list[StoredCall]:
-        """Return the calls that the owner has approved for good."""
-        return self._select("is_lasting")
+    def list_unasked(self, connection: str, since_ms: int) -> list[StoredCall]:
+        """Return a connection's calls that a rule has let pass, and that may have taken effect."""
+        condition = "changed_at > ? AND connection = ? AND rule_hash <> '' AND send_count"
+        sql = f"SELECT {_FIELDS} FROM call WHERE {condition}"  # An order would not use the index.
+        return [StoredCall(*row) for row in self._db.read(sql, since_ms, connection)]
 
-    def prune(self) -> None:
-        """Delete the calls whose turns have all been deleted, unless they still matter."""
+    def prune(self, now_ms: int) -> None:
+        """Delete the calls whose turns are deleted, unless they are open or count for a rule."""
         self._db.write(
             "DELETE FROM call WHERE journal_id NOT IN (SELECT journal_id FROM turn)"
-            f" AND NOT is_lasting AND NOT {_IS_OPEN}"
+            f" AND NOT {_IS_OPEN} AND NOT (rule_hash <> '' AND changed_at > ?)",
+            now_ms - DAY_MS,
         )
 
     def _select(self, condition: str, *values: str | int) -> list[StoredCall]:

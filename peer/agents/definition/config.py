@@ -40,6 +40,59 @@ class Routine:
 
 
 @record(kw_only=True)
+class Condition:
+    """The values that a rule allows for one field. Numbers are decimal text, so none is rounded.
+
+    Attributes:
+        name: The field's name.
+        equals: Its only value: a text or a boolean, or a tuple of them for a list. None allows any.
+        match: The patterns, one of which must cover the value, or each element of a list.
+        max: The largest number, or "".
+        sum_per_day: The largest total of any 24 hours, or "".
+        is_optional: Whether the field may be missing or empty.
+        source: The part of the call that must have it, such as `query` or `json`, or "".
+    """
+
+    name: str
+    equals: str | bool | tuple[str | bool, ...] | None = None
+    match: tuple[str, ...] = ()
+    max: str = ""
+    sum_per_day: str = ""
+    is_optional: bool = False
+    source: str = ""
+
+    @property
+    def is_numeric(self) -> bool:
+        """Whether the value must be a plain number."""
+        return bool(self.max or self.sum_per_day)
+
+    @property
+    def allows_any_value(self) -> bool:
+        """Whether it only names the field, which may then also be missing."""
+        return self.equals is None and not (self.match or self.is_numeric)
+
+
+@record(kw_only=True)
+class Rule:
+    """A table in `allow`: the changing calls that need no approval, within limits.
+
+    Attributes:
+        call: The pattern for the method and the path without its query, or for a tool's name.
+        per_day: The limit on the calls of any 24 hours, or 0 for none.
+        fields: All fields that a call may have, apart from those of its path. None allows any.
+    """
+
+    call: str
+    per_day: int = 0
+    fields: tuple[Condition, ...] | None = None
+
+    @property
+    def summed_fields(self) -> list[Condition]:
+        """The conditions that limit a daily total."""
+        return [condition for condition in self.fields or () if condition.sum_per_day]
+
+
+@record(kw_only=True)
 class Connection:
     """A service that the host calls for an agent. One of `url`, `mcp_url` and `mcp_command` is set.
 
@@ -54,7 +107,9 @@ class Connection:
         headers: The name and value of each header that requests carry.
         env: The name and value of each environment variable of a local server.
         hosts: The hosts that a local server may reach, each as `HOST` or `HOST:PORT`.
-        allow: The patterns of the calls that need no approval: `METHOD PATH`, or a tool's name.
+        allow: The rules for the changes that need no approval. A string is a pattern for
+            `METHOD PATH` or a tool's name, and sets no limit.
+        reads: The patterns of further calls that change nothing, as in `Rule.call`.
         idempotent: Whether the API honours `Idempotency-Key`, so that an unknown call is retried.
     """
 
@@ -66,8 +121,21 @@ class Connection:
     headers: tuple[tuple[str, str], ...] = ()
     env: tuple[tuple[str, str], ...] = ()
     hosts: tuple[str, ...] = ()
-    allow: tuple[str, ...] = ()
+    allow: tuple[str | Rule, ...] = ()
+    reads: tuple[str, ...] = ()
     idempotent: bool = False
+
+    @property
+    def content_type(self) -> str:
+        """The `Content-Type` that its owner has set, or ""."""
+        return {name.lower(): value for name, value in self.headers}.get("content-type", "")
+
+    @property
+    def has_unbounded_rule(self) -> bool:
+        """Whether any of its rules lacks `per_day` or `fields`."""
+        return any(
+            isinstance(rule, str) or not rule.per_day or rule.fields is None for rule in self.allow
+        )
 
     @property
     def secret_keys(self) -> list[str]:
@@ -186,8 +254,18 @@ def decode_agent_config(data: bytes) -> AgentConfig:
     """Return the configuration that `save_agent_config` has stored as some bytes."""
     fields = _freeze(canonical.decode(data))
     fields["routines"] = tuple(Routine(**routine) for routine in fields["routines"])
-    fields["connections"] = tuple(Connection(**entry) for entry in fields["connections"])
+    fields["connections"] = tuple(
+        Connection(**entry | {"allow": tuple(map(_load_rule, entry["allow"]))})
+        for entry in fields["connections"]
+    )
     return AgentConfig(**fields)
+
+
+def _load_rule(entry: Any) -> str | Rule:
+    if isinstance(entry, str):
+        return entry
+    conditions = entry["fields"] and tuple(Condition(**values) for values in entry["fields"])
+    return Rule(**entry | {"fields": conditions})
 
 
 def _freeze(value: Any) -> Any:
@@ -206,10 +284,20 @@ def dump_agent_config(config: AgentConfig) -> dict[str, object]:
     """Return the fields of a configuration as values that JSON can represent."""
     return dump_fields(config) | {
         "routines": list(map(dump_fields, config.routines)),
-        "connections": list(map(dump_fields, config.connections)),
+        "connections": [
+            dump_fields(connection) | {"allow": list(map(dump_rule_fields, connection.allow))}
+            for connection in config.connections
+        ],
     }
 
 
-def dump_fields(value: AgentConfig | Routine | Connection) -> dict[str, object]:
+def dump_rule_fields(rule: str | Rule) -> str | dict[str, object]:
+    """Return the stored form of a rule, which JSON can represent."""
+    if isinstance(rule, str):
+        return rule
+    return dump_fields(rule) | {"fields": rule.fields and list(map(dump_fields, rule.fields))}
+
+
+def dump_fields(value: AgentConfig | Routine | Connection | Rule | Condition) -> dict[str, object]:
     """Return the fields of a part of a configuration by name."""
     return {name: getattr(value, name) for name in field_names(value)}

@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from peer.agents.definition.config import SECRET_REFERENCE, AgentConfig, Connection
+from peer.agents.definition.config import SECRET_REFERENCE, AgentConfig, Connection, Rule
+from peer.agents.definition.rules import describe_rule, dump_rule, parse_read
 from peer.home.secret_formats import locate_formats
 from peer.home.secrets import MIN_DISTINCT_CHARS, list_credentials
 from peer.home.validation import validate_text
 from peer.platform.shell import join_posix
 from soma_protocol.errors import UsageError
+
+UsageDescriber = Callable[[Connection, str | Rule], str]  # It says how much of a rule is used.
 
 MAX_CONNECTIONS = 20
 # The type of each key, for pydantic, and an example.
@@ -28,7 +31,8 @@ CONNECTION_KEYS: Mapping[str, tuple[Any, str]] = {
     "headers": (dict[str, str], '{ Authorization = "Bearer ${SHOP_TOKEN}" }'),
     "env": (dict[str, str], '{ PASSWORD = "${MAIL_PASSWORD}" }'),
     "hosts": (list[str], '["imap.example.org:993"]'),
-    "allow": (list[str], '["POST /notes", "PUT /orders/*"], or ["list_*"] for MCP'),
+    "reads": (list[str], '["POST /search"], or ["list_*"] for MCP'),
+    "allow": (list[Any], '["POST /notes"], or start each rule with [[connections.NAME.allow]]'),
     "idempotent": (bool, "true"),
 }
 _MAX_DESCRIPTION_CHARS = 2_000
@@ -43,7 +47,7 @@ def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
 
     Args:
         table: A table that has `url` or `mcp`, and whose values have the right types.
-        key: One of its keys.
+        key: One of its keys, apart from `allow`.
     """
     value = table[key]
     is_local = isinstance(table.get("mcp"), list)
@@ -57,8 +61,8 @@ def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
         return {"url" if key == "url" else "mcp_url": _parse_url(value)}
     if key == "mcp":
         return {"mcp_command": _parse_command(value)}
-    if key == "allow":
-        return {key: tuple(_parse_pattern(text, is_http="url" in table) for text in value)}
+    if key == "reads":
+        return {key: tuple(parse_read(text, is_http="url" in table) for text in value)}
     if key == "idempotent":
         if value and "url" not in table:
             raise UsageError("an MCP server gets no Idempotency-Key", "remove it")
@@ -140,19 +144,6 @@ def _parse_host(text: str) -> str:
     return text.lower()
 
 
-def _parse_pattern(text: str, *, is_http: bool) -> str:
-    if not is_http:
-        if not re.fullmatch("[!-~]+", text):
-            raise UsageError("a pattern is invalid", 'name a tool, as in "send_mail" or "list_*"')
-        return text
-    match = re.fullmatch(r"(?i)(GET|HEAD|POST|PUT|PATCH|DELETE|\*) +([/*][!-~]*)", text)
-    if not match:
-        raise UsageError(
-            "a pattern is invalid", 'give a method and a path, as in "POST /orders/*/notes"'
-        )
-    return f"{match[1].upper()} {match[2]}"
-
-
 def dump_connection(connection: Connection) -> dict[str, Any]:
     """Return the table that yields a connection."""
     table = {
@@ -162,13 +153,16 @@ def dump_connection(connection: Connection) -> dict[str, Any]:
         "headers": dict(connection.headers),
         "env": dict(connection.env),
         "hosts": list(connection.hosts),
-        "allow": list(connection.allow),
+        "reads": list(connection.reads),
+        "allow": list(map(dump_rule, connection.allow)),
         "idempotent": connection.idempotent,
     }
     return {key: value for key, value in table.items() if value}
 
 
-def describe_connection(connection: Connection) -> Iterator[str]:
+def describe_connection(
+    connection: Connection, describe_usage: UsageDescriber | None = None
+) -> Iterator[str]:
     """Yield an imperative phrase for a connection, its secrets and the calls that it allows."""
     name = connection.name
     kind = "API" if connection.url else "MCP server"
@@ -177,11 +171,12 @@ def describe_connection(connection: Connection) -> Iterator[str]:
         yield f"give {name} the secret{'s' if keys[1:] else ''} {', '.join(keys)}"
     if headers := ", ".join(f"`{header}: {value}`" for header, value in connection.headers):
         yield f"send {name} {headers}"
-    free = [*(["any GET"] if connection.url else []), *connection.allow]
-    if free:
-        yield f"let it call {name} unasked with {', '.join(free)}; ask you about other calls"
-    else:
-        yield f"ask you before each call to {name}"
+    if reads := [*(["any GET"] if connection.url else []), *connection.reads]:
+        yield f"let it read {name} unasked with {', '.join(reads)}"
+    for rule in connection.allow:
+        usage = f"; {describe_usage(connection, rule)}" if describe_usage else ""
+        yield f"let it call {name} unasked with {describe_rule(rule)}{usage}"
+    yield f"ask you before each {'other ' if reads or connection.allow else ''}call to {name}"
     if connection.idempotent:
         yield f"retry unknown calls to {name} unasked, trusting it to honour Idempotency-Key"
 

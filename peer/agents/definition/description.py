@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
-from peer.agents.definition.connections import describe_connection, list_connection_risks
+from peer.agents.definition.connections import (
+    UsageDescriber,
+    describe_connection,
+    list_connection_risks,
+)
 from peer.agents.definition.paths import load_other_agents
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.agent_facts import describe_rights
@@ -21,7 +25,10 @@ UNCONFINED_ANSWERS = (
 
 
 def describe_grants(
-    host: LocalPeer, config: AgentConfig, previous: AgentConfig | None
+    host: LocalPeer,
+    config: AgentConfig,
+    previous: AgentConfig | None,
+    describe_usage: UsageDescriber | None = None,
 ) -> Iterator[str]:
     """Yield an imperative phrase for an agent's runner, each of its permissions, and its limits.
 
@@ -29,6 +36,7 @@ def describe_grants(
         host: The peer that hosts the agent.
         config: The configuration to describe.
         previous: The one that is in effect, or None for a new agent.
+        describe_usage: If given, each rule is followed by its result.
     """
     from peer.agents.definition.engine_keys import describe_sandbox
 
@@ -42,7 +50,7 @@ def describe_grants(
     if config.reads_web:
         yield "let it read public web pages"
     for connection in config.connections:
-        yield from describe_connection(connection)
+        yield from describe_connection(connection, describe_usage)
     yield from _describe_linked_sharing(host, config, previous)
     if config.answers_linked:
         yield f"let it answer linked clusters in {format_count(config.answer_linked, 'turn')} a day"

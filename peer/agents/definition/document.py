@@ -27,6 +27,7 @@ from peer.agents.definition.connections import (
 from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
 from peer.agents.definition.keys import list_keys
+from peer.agents.definition.rules import parse_rule
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
 from peer.home.schedule import NEVER, parse_schedule
 from peer.home.validation import check_utf8, validate_text
@@ -195,13 +196,14 @@ class _Document:
         return values
 
     @contextmanager
-    def _locate_errors(self, *location: str) -> Iterator[None]:
+    def _locate_errors(self, *location: str | int) -> Iterator[None]:
         """Add the key, and its line unless an option gave it, to the errors of the block."""
         try:
             yield
         except UsageError as error:
-            place = f"{'.'.join(location)[:80]}: " if location else ""
-            is_in_file = location and location[0] in self._values.keys() - self._request.options
+            keys = [key for key in location if isinstance(key, str)]
+            place = f"{'.'.join(keys)[:80]}: " if location else ""
+            is_in_file = keys and keys[0] in self._values.keys() - self._request.options
             if self._original and is_in_file:
                 place = f"{self.path}, line {find_line(self._source, location)}: {place}"
             raise UsageError(place + error.problem, error.remedy) from error
@@ -374,7 +376,12 @@ class _Document:
             annotation, example = CONNECTION_KEYS[key]
             with self._locate_errors("connections", name, key):
                 _check_type(table[key], annotation, key, example)
-                fields |= parse_connection_key(table, key)
+                fields |= parse_connection_key(table, key) if key != "allow" else {}
+        locate = partial(self._locate_errors, "connections", name, "allow")
+        fields["allow"] = tuple(
+            parse_rule(entry, partial(locate, index), is_http="url" in table)
+            for index, entry in enumerate(table.get("allow", ()))
+        )
         connection = Connection(name=name, **fields)
         previous = self._request.previous
         with self._locate_errors("connections", name, "mcp"):

@@ -53,7 +53,7 @@ def prune_history(agent: LocalPeer, usual: AgeCutoff) -> int:
         _forget_mail(agent, last_row_id)
         home[TurnStore].prune(agent.clock.wall_ms() - keep_days * DAY_MS, last_row_id)
         home[JournalStore].prune()
-        home[CallStore].prune()
+        home[CallStore].prune(agent.clock.wall_ms())
         home[ReportStore].prune()
         home.state.put(state_keys.PURGE_PENDING, 1)
     home.db.write(

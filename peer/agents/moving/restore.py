@@ -16,6 +16,7 @@ from peer.agents.connections.states import save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
+from peer.agents.definition.editing import keep_spare_definition
 from peer.agents.moving import files
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.replication.copies import COPIES_LOCK, restore_rows
@@ -115,7 +116,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
     blobs = FolderBlobStore(os.path.join(copy.folder, BLOB_FOLDER))
     for sha256 in filter(blobs.get_size, copy.attachments):
         agent.blobs.put(blobs.read_chunks(sha256))
-    with hosting.keep_spare_definition(database), database.transaction():
+    with keep_spare_definition(database), database.transaction():
         restore_rows(copy, database)
         save_agent_config(database, plan.config)
         database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
@@ -130,7 +131,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         # The conversations of engines and the requests for approval stay on the old machine.
         database.db.write("UPDATE turn SET sessions = '{}'")
         database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
-        database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, 1)
+        database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())
         if not plan.is_final:
             _end_lost_turn(agent)
             begin_doubt(database, host.clock.wall_ms())

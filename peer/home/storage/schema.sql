@@ -670,18 +670,23 @@ CREATE TABLE call (
     is_error          INTEGER NOT NULL,
     due_at            INTEGER NOT NULL,
     is_approved       INTEGER NOT NULL,
-    is_lasting        INTEGER NOT NULL,
     is_announced      INTEGER NOT NULL,
     session           TEXT NOT NULL,
     changed_at        INTEGER NOT NULL DEFAULT 0,
     idempotency_key   TEXT NOT NULL DEFAULT '',
     sent_at           INTEGER NOT NULL DEFAULT 0,
-    identical_id      TEXT NOT NULL DEFAULT ''
+    identical_id      TEXT NOT NULL DEFAULT '',
+    purpose           TEXT NOT NULL DEFAULT '',
+    rule_hash         TEXT NOT NULL DEFAULT '',
+    exceeded_limit    TEXT NOT NULL DEFAULT '',
+    approved_until    INTEGER NOT NULL DEFAULT 0,
+    original_path     TEXT,
+    original_data     TEXT
 );
 CREATE INDEX call_changed ON call (changed_at);
 CREATE INDEX call_journal ON call (journal_id);
 CREATE INDEX call_open ON call (entry_id) WHERE state IN ('held', 'approved', 'sending', 'unknown');
-CREATE INDEX call_lasting ON call (entry_id) WHERE is_lasting;
+CREATE INDEX call_refused ON call (approved_until) WHERE state = 'failed';
 
 -- The outcome of each call that a reader was last told; see `peer.agents.connections.actions`.
 CREATE TABLE reported_call (

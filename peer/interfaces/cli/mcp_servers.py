@@ -13,7 +13,7 @@ from threading import Thread
 import click
 
 from peer.agents.connections.approvals import clear_problem
-from peer.agents.connections.permissions import matches_pattern
+from peer.agents.connections.permissions import covers_target, is_declared_read
 from peer.agents.connections.secrets import mask_secrets, save_secret
 from peer.agents.connections.transport import (
     Call,
@@ -153,7 +153,8 @@ def _suggest_tools(agent: LocalPeer, server: Connection, tools: Sequence[Tool]) 
         for tool in tools
         if tool.is_read_only and re.fullmatch(_PLAIN_TOOL_NAME, tool.name)
         if mask_secrets(agent, tool.name) == tool.name
-        if not any(matches_pattern(entry, Call(server.name, tool.name)) for entry in server.allow)
+        if not is_declared_read(server, call := Call(server.name, tool.name))
+        if not any(covers_target(rule, call) for rule in server.allow)
     ]
     output.print_note(f"{server.name} has {format_count(len(tools), 'tool')}")
     if names:
@@ -162,8 +163,8 @@ def _suggest_tools(agent: LocalPeer, server: Connection, tools: Sequence[Tool]) 
             f"[connections.{server.name}] in {DEFINITION_FILE}, and run "
             f"`peer agent add {agent.name}`:"
         )
-        entries = "".join(f"    {json.dumps(entry)},\n" for entry in (*server.allow, *names))
-        click.echo(f"  allow = [\n{entries}  ]", err=True)
+        entries = "".join(f"    {json.dumps(entry)},\n" for entry in (*server.reads, *names))
+        click.echo(f"  reads = [\n{entries}  ]", err=True)
     return names
 
 

@@ -14,7 +14,12 @@ from functools import partial
 from typing import Any
 
 from peer.agents.connections.gateway import request_call, request_tools
-from peer.agents.connections.results import MAX_REPLY_CHARS, WAIT_ADVICE, CallResult
+from peer.agents.connections.results import (
+    CORRECTION_NOTICE,
+    MAX_REPLY_CHARS,
+    WAIT_ADVICE,
+    CallResult,
+)
 from peer.agents.connections.store import OPEN_STATES
 from peer.agents.connections.transport import Call, ToolListing
 from peer.agents.definition.config import Connection
@@ -33,7 +38,7 @@ _STATUS_CHARS = 120
 _API_DESCRIPTION = (
     "Send an HTTP request to one of your connections. Its credentials are added for you. path:"
     " what follows the base URL, such as /orders?page=2. data: the body; JSON gets its"
-    " Content-Type."
+    " Content-Type. reason: for a change, one line that tells your owner why."
 )
 
 
@@ -46,7 +51,7 @@ def add_connection_tools(
         properties = {"connection": text | {"enum": names}, "method": text, "path": text}
         schema = {
             "type": "object",
-            "properties": properties | {"data": text},
+            "properties": properties | {"data": text, "reason": text},
             "required": list(properties),
         }
         toolbox.add_raw_tool(
@@ -114,29 +119,34 @@ def _name_tool(server: str, tool: str, used_names: set[str]) -> str:
 def _call_api(turn_folder: str, names: Sequence[str], arguments: Json) -> Json:
     fields = [arguments.get(key) for key in ("connection", "method", "path")]
     is_valid = all(field and isinstance(field, str) for field in fields) and fields[0] in names
-    if not is_valid or arguments.keys() - {"connection", "method", "path", "data"}:
-        usage = f"Give only connection ({' or '.join(names)}), method, path and optionally data."
+    if not is_valid or arguments.keys() - {"connection", "method", "path", "data", "reason"}:
+        usage = f"Give only connection ({' or '.join(names)}), method, path, data and reason."
         return _build_result(f"The call was not made. {usage}", is_error=True)
     data = arguments.get("data")
     if not isinstance(data, str | None):  # Models often pass the JSON itself.
         data = json.dumps(data, ensure_ascii=False)
     connection, method, path = map(str, fields)
-    return _make_call(turn_folder, Call(connection, method, path, data or ""))
+    return _make_call(
+        turn_folder, Call(connection, method, path, data or ""), str(arguments.get("reason") or "")
+    )
 
 
 def _call_tool(turn_folder: str, server: str, tool: str, arguments: Json) -> Json:
     return _make_call(turn_folder, Call(server, tool, "", json.dumps(arguments or {})))
 
 
-def _make_call(turn_folder: str, call: Call) -> Json:
+def _make_call(turn_folder: str, call: Call, purpose: str = "") -> Json:
     try:
-        result = request_call(turn_folder, call)
+        result = request_call(turn_folder, call, purpose)
     except (UsageError, NotFoundError, HumanNeededError) as error:
         return _build_result(str(error), is_error=True)
     except SomaError as error:
         return _build_result(str(error), is_error=True) | {"_meta": {CHANGE_KEY: UNKNOWN_CHANGE}}
     is_error = result.is_error or result.state not in ("done", *OPEN_STATES)
-    reply = _build_result(_describe_result(result), is_error=is_error)
+    text = _describe_result(result)
+    if result.correction:
+        text = f"{CORRECTION_NOTICE}\n{quote_untrusted(result.correction)}\n{text}"
+    reply = _build_result(text, is_error=is_error)
     reply["content"] += result.images
     if result.id:
         reply["_meta"] = {CHANGE_KEY: _describe_status(result)}

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from functools import lru_cache
 
 from peer.agents.definition.config import Routine, load_agent_config
-from peer.agents.definition.description import describe_grants, describe_trigger, list_risks
+from peer.agents.definition.description import describe_trigger, list_risks
 from peer.agents.definition.directory import MAIN_NOTES
 from peer.agents.journal.replay import hash_arguments
 from peer.agents.replication.copies import load_description
@@ -25,7 +25,7 @@ from peer.agents.snapshots.undo import UndoPlan, apply_undo, plan_undo
 from peer.agents.status import (
     AgentSummary,
     explain_agent,
-    list_approved_grants,
+    list_grants,
     open_agent_records,
     open_local_agents,
 )
@@ -112,7 +112,7 @@ def _describe_records(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) 
     else:
         copy = load_description(agent.home)
         details = {
-            "grants": [*describe_grants(host, config, config), *list_approved_grants(agent)],
+            "grants": list_grants(host, agent),
             "risks": list(list_risks(config)),
             "omissions": list_copy_omissions(copy),
         }

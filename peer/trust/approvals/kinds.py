@@ -93,6 +93,7 @@ _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
     "proposed_change": "peer.agents.workspace.proposals:ProposalApprovals",
+    "rule": "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",
 }

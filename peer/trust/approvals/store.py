@@ -59,6 +59,7 @@ class Approval(JsonModel):
         sender: The peer that asks. This and the following attributes are not stored.
         agent: The name of the agent that waits for the decision, or "".
         request: The ID of that agent's request that waits for it, or "".
+        request_title: The start of that request's first message, or "". It is untrusted.
         requester: The name of the peer that made that request, or "".
         purpose: The agent's own reason for asking, or "". It is untrusted.
         fields: The decoded JSON value of each field of a call, by its name. They are untrusted.
@@ -88,6 +89,7 @@ class Approval(JsonModel):
     message_id: str | None = None
     signed: str | None = None
     request: str = ""
+    request_title: str = ""
     requester: str = ""
     purpose: str = ""
     fields: Row = field(default_factory=dict)

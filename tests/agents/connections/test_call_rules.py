@@ -11,12 +11,7 @@ from peer import Call, CallError, CallPendingError, HumanNeededError, NotFoundEr
 from peer.agents.connections import states
 from peer.agents.connections.approvals import announce_calls, decide_call, report_problem
 from peer.agents.connections.calls import Attempt, ConnectionClient, send_approved_calls
-from peer.agents.connections.permissions import (
-    hash_connection,
-    is_permitted,
-    list_allowed_targets,
-    list_lasting_approvals,
-)
+from peer.agents.connections.permissions import hash_connection
 from peer.agents.connections.results import CallResult, format_failure, require_connection
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
 from peer.agents.runner.control import cancel_turn
@@ -291,26 +286,6 @@ def test_decision_about_an_outdated_request_is_refused(till: Till, change: dict[
     with pytest.raises(UsageError):
         decide_call(till.agent, till.stored._replace(**change), approve=True)
     assert till.stored.state == "unknown"
-
-
-@pytest.mark.parametrize("approve", [True, False])
-@pytest.mark.parametrize("options", [{}, {"is_lasting": True}])
-def test_only_an_approval_for_good_permits_later_calls_to_exactly_its_target(
-    till: Till, approve: bool, options: dict[str, Any]
-) -> None:
-    """CALL-2."""
-    till.call(HELD)
-    decide_call(till.agent, till.stored, approve=approve, **options)
-    is_lasting = approve and bool(options)
-    assert is_permitted(till.agent, SHOP, HELD._replace(data="other")) is is_lasting
-    for change in ({"method": "PUT"}, {"path": "/a"}, {"path": "/z"}, {"connection": "bank"}):
-        assert not is_permitted(till.agent, SHOP, HELD._replace(**change))
-    assert list_allowed_targets(till.agent, SHOP) == [*SHOP.allow, *["POST /payouts"] * is_lasting]
-    for name in ("bank", "web"):
-        assert list_allowed_targets(till.agent, replace(SHOP, name=name)) == [*SHOP.allow]
-    for number in range(12):
-        till.define(replace(SHOP, url=f"https://{number}.test"))
-        assert list_lasting_approvals(till.agent) == []
 
 
 @pytest.mark.parametrize("change", ["pause", "cancel", "denial", "completion"])

@@ -20,7 +20,7 @@ from peer import (
 )
 from peer.agents.connections import calls
 from peer.agents.connections.approvals import CallApprovals, list_moving_agents_with_calls
-from peer.agents.connections.permissions import list_lasting_approvals, matches_pattern
+from peer.agents.connections.permissions import covers_target
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
@@ -83,6 +83,9 @@ class Shop:
     def list_pending(self) -> list[Approval]:
         return list_pending(self.team[OWNER])
 
+    def list_rules(self) -> list[Approval]:
+        return [each for each in list_approvals(self.team[OWNER]) if each.kind == "rule"]
+
     def decide(self, **options: Any) -> None:
         [request] = self.list_pending()
         decide(self.team[OWNER], request, **({"approve": True} | options))
@@ -134,7 +137,7 @@ def fail_after(first: TurnFunction, then: TurnFunction) -> TurnFunction:
 )
 def test_pattern_covers_only_its_calls(pattern: str, target: str, is_matched: bool) -> None:
     """CALL-2."""
-    assert matches_pattern(pattern, Call("shop", *target.split())) is is_matched
+    assert covers_target(pattern, Call("shop", *target.split())) is is_matched
 
 
 def test_repeated_turn_gets_the_recorded_reply_but_reads_again(open_shop: OpenShop) -> None:
@@ -170,7 +173,7 @@ def test_held_call_is_made_once_after_approval_and_continues_the_turn(open_shop:
     shop = open_shop(ask_twice)
     shop.team.run(3, DAY_MS)
     [request] = shop.list_pending()
-    assert REFUND.data in request.text
+    assert request.fields == {"path.1": "refunds", "order": "1042"}
     assert (shop.calls, len(shop.team.list_turns("clerk"))) == ([], 1)
     shop.decide()
     shop.team.run(3)
@@ -180,7 +183,7 @@ def test_held_call_is_made_once_after_approval_and_continues_the_turn(open_shop:
     assert answer.call is not None
     assert (answer.call.state, answer.call.status) == ("done", 200)
     assert "\n| receipt 1" in shop.team.prompts["clerk"][-1]
-    assert not list_lasting_approvals(shop.team["clerk"])
+    assert not shop.list_rules()
     with pytest.raises(UsageError):
         decide(shop.team[OWNER], request, approve=True)
 
@@ -211,29 +214,6 @@ def test_denial_continues_the_turn_and_is_not_asked_again(open_shop: OpenShop) -
     shop.team.api().send("clerk", "What has happened?")
     shop.team.run()
     assert "too late" in shop.team.briefings["clerk"][-1].recent_turns[0].calls[0]
-
-
-@pytest.mark.parametrize("ending", ["revocation", "new address"])
-def test_approval_for_good_covers_one_path_until_it_ends(open_shop: OpenShop, ending: str) -> None:
-    """CALL-2."""
-
-    def work(turn: Turn) -> str:
-        return refund(turn) + refund(turn, "order=7") + turn.call("shop", "POST", "/refunds/all")
-
-    shop = open_shop(work)
-    team = shop.team
-    team.run(2)
-    shop.decide(always=True)
-    team.run(3)
-    assert [call.data for call in shop.calls] == [REFUND.data, "order=7"]
-    assert ["/refunds/all" in request.text for request in shop.list_pending()] == [True]
-    assert list_lasting_approvals(team["clerk"])
-    if ending == "revocation":
-        [lasting] = [each for each in list_approvals(team[OWNER]) if each.state == "approved"]
-        decide(team[OWNER], lasting, approve=False)
-    else:
-        shop.define(url="https://other.test")
-    assert not list_lasting_approvals(team["clerk"])
 
 
 @pytest.mark.parametrize("fault", [NoReplyError("it closed the connection"), Killed()])
@@ -554,7 +534,7 @@ def test_denying_a_resend_keeps_the_approval_for_good(open_shop: OpenShop) -> No
     shop.faults.append(NoReplyError("it closed the connection"))
     shop.team.run(2)
     shop.decide(approve=False)
-    assert list_lasting_approvals(shop.team["clerk"])
+    assert shop.list_rules()
 
 
 def test_search_finds_the_latest_result_of_a_held_call(open_shop: OpenShop) -> None:
@@ -569,25 +549,6 @@ def test_search_finds_the_latest_result_of_a_held_call(open_shop: OpenShop) -> N
     assert search() == [False]
     shop.decide()
     assert search() == [True]
-
-
-@pytest.mark.parametrize(
-    ("path", "data", "is_noted"),
-    [
-        ("/refunds", "amount=5&note=a%20b&%61mount=5000", True),
-        ("/refunds?amount=5000", '{"amount": 5}', True),
-        ("/refunds", r'{"refund": {"amount": 5, "\u0061mount": 5000}}', True),
-        ("/refunds", "amount[]=5&amount[]=6", False),
-        ("/refunds", '[{"amount": 5}, {"amount": 6}]', False),
-    ],
-)
-def test_request_names_a_field_that_its_call_sets_twice(
-    open_shop: OpenShop, path: str, data: str, is_noted: bool
-) -> None:
-    shop = open_shop(lambda turn: turn.call("shop", "POST", path, data=data))
-    shop.team.run(2)
-    [request] = shop.list_pending()
-    assert any("amount" in note for note in request.notes) == is_noted
 
 
 def test_start_of_a_key_in_one_field_hides_no_other_field(
@@ -676,7 +637,7 @@ def test_decision_applies_only_to_its_own_request(open_shop: OpenShop) -> None:
                 turn.call("shop", "POST", f"/refunds/{number}")
 
     shop = open_shop(work)
-    owner, clerk = shop.team[OWNER], shop.team["clerk"]
+    owner = shop.team[OWNER]
     shop.team.run()
     requests = shop.list_pending()
     for request in sorted(requests, key=lambda request: request.id)[::-1]:
@@ -686,7 +647,7 @@ def test_decision_applies_only_to_its_own_request(open_shop: OpenShop) -> None:
     lasting = sorted(list_approvals(owner), key=lambda approval: approval.text)
     assert [approval.state for approval in lasting] == ["approved"] * 3
     decide(owner, lasting[1], approve=False)
-    assert [call.path for call in list_lasting_approvals(clerk)] == ["/refunds/0", "/refunds/2"]
+    assert shop.list_rules() == sorted(lasting[::2], key=shop.list_rules().index)
 
 
 @pytest.mark.parametrize("approve", [True, False])

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.agents.connections.paths import list_repeated_fields, normalize_call
+from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Connection
 from soma_protocol.errors import UsageError
@@ -104,16 +104,11 @@ def test_path_has_up_to_8000_characters_and_a_body_up_to_one_mebibyte() -> None:
 @pytest.mark.parametrize(
     "body", [pytest.param("[" * 100_000, id="deep"), '["_method"]', "key=1", "5"]
 )
-def test_body_that_is_no_object_is_kept_and_repeats_no_field(body: str) -> None:
+def test_body_that_is_no_object_is_kept(body: str) -> None:
     call = normalize("POST", "/a?x-method=post&verb=PUT&other[key]=1", body)
-    assert (call.data, list_repeated_fields(call)) == (body, [])
+    assert call.data == body
 
 
 def test_refused_parameter_is_named_in_at_most_40_characters() -> None:
     with pytest.raises(UsageError, match=r"'methodx{34}'"):
         normalize("POST", f"/a?method{'x' * 100}=PUT")
-
-
-def test_repeated_fields_are_listed_for_each_object_and_for_the_query() -> None:
-    body = '{"b": 1, "b": 2, "b": 3, "inner": {"c": 1, "c": 2, "d": 1}, "d": 1, "a": 1}'
-    assert list_repeated_fields(Call("shop", "POST", "/e?a=1&e=1", body)) == ["a", "b", "c"]

@@ -6,11 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.definition.config import load_agent_config, save_agent_config
 from peer.agents.replication.send import send_copies
 from peer.agents.routines.status import list_routines
 from peer.agents.routines.store import RoutineRun, StoredRoutine
-from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.file_trees import write_files
 from tests.support.moves import Shop, take_turns
@@ -42,18 +40,6 @@ def test_rows_bring_no_command_and_no_path(shop: Shop, tmp_path: Path) -> None:
     with shop.laptop.open("books") as agent:
         checks = [row for row in list_routines(agent) if row.when or row.watch]
     assert (private.exists(), checks, "Spy." in shown) == (True, [], True)
-
-
-def test_lasting_approval_is_shown_despite_a_false_configuration(shop: Shop) -> None:
-    """HOSTED-14."""
-    hold_call(shop)
-    with shop.server.open("books") as agent:
-        [call] = homes.list_open_calls(agent)
-        homes.save_call(agent, call._replace(state="done", is_lasting=True))
-        with agent.home.transaction():
-            save_agent_config(agent.home, replace(load_agent_config(agent.home), connections=()))
-        send_copies(agent)
-    assert "/cancellations" in show_move(shop)
 
 
 def test_final_copy_cannot_approve_a_call(shop: Shop) -> None:

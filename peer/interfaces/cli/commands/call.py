@@ -9,12 +9,17 @@ from collections.abc import Iterator
 import click
 
 from peer.agents.connections.gateway import request_call, request_tools
-from peer.agents.connections.results import CallError, require_connection
+from peer.agents.connections.results import (
+    CORRECTION_NOTICE,
+    MAX_REPLY_CHARS,
+    CallError,
+    require_connection,
+)
 from peer.agents.connections.transport import Call, ToolListing
 from peer.agents.connections.withdrawal import withdraw_call
 from peer.agents.runner.launcher import locate_calling_turn
 from peer.home.text import one_line
-from peer.interfaces.cli.arguments import file_option, resolve_text
+from peer.interfaces.cli.arguments import file_option, reason_option, resolve_text
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
@@ -43,6 +48,7 @@ _MAX_ERROR_CHARS = 400
     "--data", metavar="TEXT", callback=resolve_text, help="The body, or a tool's arguments as JSON"
 )
 @file_option("data")
+@reason_option("Your reason, which the owner sees if the call is held")
 @click.option("--withdraw", metavar="ID", help="Take back a call that is still held")
 def command(
     invocation: Invocation,
@@ -50,6 +56,7 @@ def command(
     method: str | None,
     path: str,
     data: str | None,
+    reason: str,
     withdraw: str | None,
 ) -> None:
     """In an agent's turn, call one of its connections, and print the reply's body.
@@ -76,7 +83,7 @@ def command(
         return
     if method is None or (is_http and not path):
         raise UsageError(f"{connection} is an HTTP API", "give a method and a path, as in GET /")
-    result = request_call(folder, Call(connection, method, path, data or ""))
+    result = request_call(folder, Call(connection, method, path, data or ""), reason)
     if invocation.json:
         output.print_json(result._asdict() | {"headers": dict(result.headers)})
     elif result.state == "done":
@@ -85,6 +92,8 @@ def command(
             output.print_warning("the reply has images, which only --json includes")
     for name, text in () if invocation.json else result.headers:  # They name pages and delays.
         output.print_warning(f"{name}: {text}")
+    if result.correction:
+        output.print_warning(f"{CORRECTION_NOTICE} {one_line(result.correction, MAX_REPLY_CHARS)}")
     if result.is_replayed and result.state == "done":
         output.print_warning("not sent again; this is the reply to an earlier, identical call")
     if result.state == "done" and result.is_error:

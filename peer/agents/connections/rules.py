@@ -1,0 +1,136 @@
+"""Count the use of an agent's rules, and derive a rule from a call that is approved for good.
+
+There is no separate counter. A call is stored with the hash of its rule before it is sent, so the
+count commits with the journal, includes unknown calls, and moves with the agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from peer.agents.connections.fields import Field, dump_values, parse_fields
+from peer.agents.connections.matching import PastCall, is_empty, measure_usage
+from peer.agents.connections.permissions import CALLS_PER_DAY
+from peer.agents.connections.store import CallStore
+from peer.agents.connections.transport import Call
+from peer.agents.definition.config import Condition, Connection, Rule
+from peer.agents.definition.editing import set_rule
+from peer.agents.definition.rules import describe_rule, hash_rule
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import format_count, format_minute, format_timestamp, one_line
+from peer.trust.approvals.fields import format_value
+from peer.trust.approvals.kinds import build_approval, format_id
+from peer.trust.approvals.store import Approval, DecisionOptions
+from soma_protocol import DAY_MS
+from soma_protocol.records import replace
+
+RULE = "rule"  # The kind of a rule's approval.
+
+
+def load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | None:
+    """Return the `history` for `match_call`. It is empty for a connection that sets no limit."""
+    if all(isinstance(rule, str) for rule in connection.allow):
+        return []
+    since_ms = agent.clock.wall_ms() - DAY_MS
+    lost_until_ms = agent.home.state.get(state_keys.CALLS_LOST_UNTIL)
+    if lost_until_ms and lost_until_ms > since_ms:
+        return None
+    return _list_past_calls(agent, connection)
+
+
+def _list_past_calls(agent: LocalPeer, connection: Connection) -> list[PastCall]:
+    calls = agent.home[CallStore].list_unasked(connection.name, agent.clock.wall_ms() - DAY_MS)
+    return [PastCall(call.call, call.rule_hash) for call in calls]
+
+
+def describe_usage(agent: LocalPeer, connection: Connection, rule: str | Rule) -> str:
+    """Return a phrase that says how much of a rule the last 24 hours have used."""
+    is_limited = isinstance(rule, Rule) and bool(rule.per_day or rule.summed_fields)
+    history = load_history(agent, connection) if is_limited else _list_past_calls(agent, connection)
+    if history is None:
+        until = format_timestamp(agent.home.state.get(state_keys.CALLS_LOST_UNTIL) + DAY_MS)
+        return f"used up until {format_minute(until)} UTC, because records of calls may be lost"
+    usage = measure_usage(rule, connection, history)
+    phrases = [format_count(usage.call_count, "call")]
+    if isinstance(rule, Rule):
+        if rule.per_day:
+            phrases = [f"{usage.call_count} of {format_count(rule.per_day, 'call')}"]
+        phrases += [
+            f"{one_line(limit.name, 60)} {usage.sums[limit.name]:f} of {limit.sum_per_day}"
+            for limit in rule.summed_fields
+        ]
+    return f"used in the last 24 hours: {', '.join(phrases)}"
+
+
+def build_rule(connection: Connection, call: Call, options: DecisionOptions) -> Rule:
+    """Return the bounded rule for exactly a call's values, except where the options say otherwise.
+
+    Args:
+        connection: The call's connection.
+        call: A normalized call whose body can be parsed.
+        options: Options that have passed `check_options`.
+    """
+    segments = call.path.partition("?")[0].split("/")
+    conditions = []
+    for field in parse_fields(connection, call):
+        is_open = field.name in (*options.max_fields, *options.any_fields)
+        if field.source == "path" and is_open:
+            segments[int(field.name.removeprefix("path."))] = "*"
+        if field.source != "path" or field.name in options.max_fields:
+            has_place = bool(connection.url) and field.source != "path"
+            conditions.append(_build_condition(field, options, field.source if has_place else ""))
+    target = f"{call.method} {'/'.join(segments)}".rstrip()
+    return Rule(call=target, per_day=CALLS_PER_DAY, fields=tuple(conditions))
+
+
+def _build_condition(field: Field, options: DecisionOptions, source: str) -> Condition:
+    if field.name in options.any_fields:
+        return Condition(name=field.name)
+    if field.name in options.max_fields:
+        limit = format_value(dump_values([field])[field.name])
+        return Condition(name=field.name, max=limit, source=source)
+    if is_empty(field.value):
+        return Condition(name=field.name, equals="", is_optional=True)
+    return Condition(name=field.name, equals=_freeze_value(field.value), source=source)
+
+
+def _freeze_value(value: Any) -> Any:
+    if isinstance(value, list):
+        return tuple(map(_freeze_value, value))
+    return str(value) if isinstance(value, str) else value
+
+
+def build_rule_approval(
+    host: LocalPeer, agent: LocalPeer, connection: Connection, rule: str | Rule
+) -> Approval:
+    """Return the entry for a rule in the list of approvals, without its use."""
+    subject = f"{agent.name}/{connection.name}/{hash_rule(rule)}"
+    summary = f"{agent.name} may change something in {connection.name} without asking"
+    approval = build_approval(host, RULE, subject, summary, describe_rule(rule), agent=agent.name)
+    return replace(approval, state="approved")
+
+
+def add_rule(
+    host: LocalPeer,
+    agent: LocalPeer,
+    connection: Connection,
+    rule: Rule,
+    commit: Callable[[], None],
+) -> list[str]:
+    """Add a rule in the transaction in which `commit` runs, and return the lines that confirm it.
+
+    Raises:
+        UsageError: The agent's definition cannot hold the rule, or `commit` has raised it.
+    """
+    warning = set_rule(agent.home, connection.name, rule, is_present=True, in_transaction=commit)
+    id = format_id(build_rule_approval(host, agent, connection, rule))
+    label = (
+        "this rule exists already, and its limit stays" if rule in connection.allow else "new rule"
+    )
+    lines = [
+        f"{label}: {agent.name} may call {connection.name} unasked with {describe_rule(rule)}",
+        f"its teammates may get it to use this rule; to revoke it, run `peer approve {id} --deny`",
+    ]
+    return [*lines, warning] if warning else lines
