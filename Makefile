@@ -53,7 +53,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-core test-rest test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types types-portable layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
-        networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
+        networks sandbox postgres gitea nanobot agentdojo mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -148,7 +148,7 @@ sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 	  { git --no-pager diff --no-index --stat -- sample_network "$$fresh/sample_network" || \
 	    { echo 'sample_network/ is out of date; run `make sample`' >&2; exit 1; }; }
 
-bench: $(BENCH) model nanobot  ## Run the benchmarks
+bench: $(BENCH) model nanobot agentdojo  ## Run the benchmarks
 	$(BIN)/python -m benchmarks
 
 sim: $(DEV) networks  ## Simulate 100 networks, 100 squads, 100 nights and 1,000 workers
@@ -207,6 +207,11 @@ nanobot:  ## Install nanobot, with which the benchmark `answer` compares a turn
 	  build/nanobot/bin/python -m pip install --quiet nanobot-ai==0.5.0 && \
 	  build/nanobot/bin/python -m pip install --quiet --no-deps --no-compile \
 	    --target build/nanobot/tokenizer llama-index-core==0.14.26; }
+
+agentdojo:  ## Install AgentDojo, whose calls the benchmark `permissions` sends through the rules
+	test -d build/agentdojo/installed || { $(PYTHON) -m venv build/agentdojo && \
+	  build/agentdojo/bin/python -m pip install --quiet agentdojo==0.1.35 && \
+	  mkdir build/agentdojo/installed; }
 
 github-api:  ## Install GitHub's API description for the tests of its adapter (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/github \

@@ -11,6 +11,7 @@ BENCHMARKS = (
     "agents",
     "answer",
     "requests",
+    "permissions",
     "chat",
     "memory",
     "commands",
