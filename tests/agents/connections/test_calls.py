@@ -434,19 +434,17 @@ def test_call_that_is_too_long_or_too_many_to_review_is_refused(
     assert len(shop.list_pending()) == 1
 
 
-def test_approval_for_good_and_a_new_address_are_new_rights(open_shop: OpenShop) -> None:
+def test_rule_and_a_new_address_are_new_rights(open_shop: OpenShop) -> None:
     """CAUSE-21. An accepted sender is then asked about again."""
 
-    def list_sandboxed_rights(url: str = "https://shop.test") -> set[str]:
-        connections = (Connection(name="shop", url=url),)
+    def list_sandboxed_rights(url: str = "https://shop.test", *allow: str) -> set[str]:
+        connections = (Connection(name="shop", url=url, allow=allow),)
         shop.team.configure("clerk", function="", engines=("api",), connections=connections)
         return set(list_rights(shop.team["clerk"].home))
 
     shop = open_shop(refund)
-    shop.team.run(2)
     before = list_sandboxed_rights()
-    shop.decide(always=True)
-    assert list_sandboxed_rights() > before
+    assert list_sandboxed_rights("https://shop.test", "POST /refunds") > before
     assert not list_sandboxed_rights("https://other.test") >= before
 
 
@@ -516,7 +514,9 @@ def test_reply_lets_a_turn_replace_the_held_call_which_then_stays_withdrawn(
     pause_agent(team["clerk"])
     team.api().reply(first.request, "euros=12")
     team.run(2)
-    assert [(each.id, len(each.notes)) for each in shop.list_pending()] == [(first.id, 1)]
+    assert [(each.id, len(each.notes)) for each in shop.list_pending()] == [
+        (first.id, len(first.notes) + 1)
+    ]
     resume_agent(team["clerk"])
     team.run(4)
     [second] = shop.list_pending()
@@ -679,8 +679,11 @@ def test_request_to_resend_a_long_call_says_how_much_it_leaves_out(
     shop.faults.append(NoReplyError("it closed the connection"))
     shop.team.run()
     [request] = shop.list_pending()
-    assert request.text == (text if excess <= 0 else f"{text[:16_000]}\n[123 more characters]")
-    assert ("AGAIN" in request.summary, len(request.notes)) == (True, 1)
+    if excess <= 0:
+        assert request.fields["body"] == text.removeprefix(heading)
+    else:
+        assert request.text == f"{text[:16_000]}\n[123 more characters]"
+    assert ("AGAIN" in request.summary, request.is_correctable) == (True, False)
     [(_, notice)] = shop.team.read_inbox()
     assert (len(notice.split("\n", 1)[1].rpartition("\n")[0]), "peer approve" in notice) == (
         500,

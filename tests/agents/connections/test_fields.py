@@ -47,12 +47,12 @@ def parse(body: str, path: str = "/", content_type: str = "") -> dict[str, Any]:
 def test_body_is_decoded_by_its_content_type(
     body: str, content_type: str, expected: dict[str, Any]
 ) -> None:
-    """CALL-23."""
+    """CALL-30."""
     assert parse(body, content_type=content_type) == expected
 
 
 def test_path_and_query_are_decoded_fields() -> None:
-    """CALL-23."""
+    """CALL-30."""
     assert parse("", "/users/a%40b?to=%6f") == {"path.1": "users", "path.2": "a@b", "to": "o"}
 
 
@@ -74,7 +74,7 @@ def test_path_and_query_are_decoded_fields() -> None:
     ],
 )
 def test_body_that_servers_read_differently_is_shown_as_it_is(body: str, content_type: str) -> None:
-    """CALL-23."""
+    """CALL-30."""
     [field] = parse_fields(*prepare(body, content_type=content_type))
     assert (field.value, field.source) == (body, "text")
 
@@ -93,19 +93,19 @@ def test_body_that_servers_read_differently_is_shown_as_it_is(body: str, content
     ],
 )
 def test_colliding_names_are_refused(path: str, body: str) -> None:
-    """CALL-23."""
+    """CALL-30."""
     with pytest.raises(UsageError):
         parse(body, path)
 
 
 def test_repeated_argument_of_a_tool_is_refused() -> None:
-    """CALL-23."""
+    """CALL-30."""
     with pytest.raises(UsageError):
         normalize_call(MAIL, Call("shop", "send", "", '{"to": "a", "to": "b"}'))
 
 
 def test_correction_keeps_types_and_all_other_values() -> None:
-    """CALL-24."""
+    """CALL-31."""
     body = '{"n": 5, "id": "7", "big": 0.10000000000000000001, "a": [{"ok": true}], "to": ["x"]}'
     texts = {"n": "4.50", "id": "8", "a.0.ok": "false", "to": '["y", "z"]'}
     corrected = correct_call(*prepare(body), texts)
@@ -119,7 +119,7 @@ def test_correction_keeps_types_and_all_other_values() -> None:
 
 
 def test_correction_is_encoded_for_its_place() -> None:
-    """CALL-24."""
+    """CALL-31."""
     texts = {"path.2": "a b", "q": "1&r=2", "note": "x\n&amount=9", "t": '["c"]'}
     corrected = correct_call(*prepare("note=a&t[]=a&t[]=b&amount=5", "/o/7?q=1"), texts)
     assert corrected.path == "/o/a%20b?q=1%26r%3D2"
@@ -147,6 +147,6 @@ def test_correction_is_encoded_for_its_place() -> None:
 def test_correction_that_changes_a_type_or_the_fields_is_refused(
     body: str, content_type: str, texts: dict[str, str]
 ) -> None:
-    """CALL-24."""
+    """CALL-31."""
     with pytest.raises(UsageError):
         correct_call(*prepare(body, "/orders", content_type), texts)

@@ -77,7 +77,7 @@ def passes(entry: Any, call: Call, history: list[PastCall] | None = None) -> boo
     ],
 )
 def test_rule_fails_closed(body: Any, is_passed: bool) -> None:
-    """CALL-25."""
+    """CALL-32."""
     assert passes(REFUNDS, make_call(body)) is is_passed
 
 
@@ -104,13 +104,13 @@ def test_rule_fails_closed(body: Any, is_passed: bool) -> None:
 def test_condition_is_about_the_value_that_the_service_reads(
     condition: dict[str, Any], path: str, body: Any, is_passed: bool
 ) -> None:
-    """CALL-25."""
+    """CALL-32."""
     entry = {"call": "POST /a", "fields": {"x": condition}}
     assert passes(entry, make_call(body, f"/a{path}")) is is_passed
 
 
 def test_key_with_a_dot_does_not_pass_for_a_nested_field() -> None:
-    """CALL-25."""
+    """CALL-32."""
     entry = {"call": "POST /refunds", "fields": {"refund": {"amount": {"max": 5}}}}
     bodies = [{"refund": {"amount": 5}}, "refund[amount]=5", {"refund.amount": 5}]
     assert [passes(entry, make_call(body)) for body in bodies] == [True, True, False]
@@ -121,12 +121,12 @@ def test_key_with_a_dot_does_not_pass_for_a_nested_field() -> None:
     [("/o/7", True), ("/o/7?x=1", True), ("/o/", False), ("/o/7/refund", False), ("/o", False)],
 )
 def test_star_of_a_table_is_one_segment(path: str, is_passed: bool) -> None:
-    """CALL-25."""
+    """CALL-32."""
     assert passes({"call": "POST /o/*"}, make_call("", path)) is is_passed
 
 
 def test_calls_count_for_their_rule_and_for_its_edited_form() -> None:
-    """CALL-26."""
+    """CALL-33."""
     rule, other = load(REFUNDS), load(REFUNDS | {"per_day": 4})
     history = [PastCall(make_call({"amount": 4000}), hash_rule(rule))] * 2
     call = make_call({"amount": 1})
@@ -186,7 +186,7 @@ def read_as_a_server(call: Call) -> list[tuple[str, Any]]:
 @settings(max_examples=max(400, settings().max_examples))
 @given(calls())
 def test_call_that_passes_is_within_the_rule_for_an_independent_parser(call: Call) -> None:
-    """CALL-25."""
+    """CALL-32."""
     is_passed = passes(REFUNDS, call)
     event(f"passed: {is_passed}")
     if not is_passed:
@@ -206,7 +206,7 @@ def test_call_that_passes_is_within_the_rule_for_an_independent_parser(call: Cal
 def test_rule_from_a_call_survives_toml_and_allows_only_that_call(
     call: Call, data: st.DataObject
 ) -> None:
-    """CALL-27."""
+    """CALL-34."""
     try:
         fields = parse_fields(SHOP, call)
     except UsageError:

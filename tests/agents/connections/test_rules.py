@@ -60,7 +60,7 @@ def begin_request(till: Till, delay_ms: int = 0) -> None:
 
 
 def test_unknown_call_counts_for_24_hours_and_a_refused_one_does_not(till: Till) -> None:
-    """CALL-26."""
+    """CALL-33."""
     till.define(LIMITED)
     till.outcomes = [Reply("later", True, 429), Reply("ok", status=200), NoReplyError("it closed")]
     assert [refund_order(till, order) for order in range(3)] == ["failed", "done", "unknown"]
@@ -72,7 +72,7 @@ def test_unknown_call_counts_for_24_hours_and_a_refused_one_does_not(till: Till)
 
 
 def test_call_whose_process_is_killed_counts(till: Till) -> None:
-    """CALL-26."""
+    """CALL-33."""
     till.define(LIMITED)
     for order in range(2):
         till.outcomes = [KeyboardInterrupt()]
@@ -94,7 +94,7 @@ def test_declared_read_is_free_and_never_replayed(till: Till) -> None:
 def test_call_that_cannot_be_shown_is_refused_unless_no_person_reads_it(
     till: Till, body: str
 ) -> None:
-    """CALL-23."""
+    """CALL-30."""
     with pytest.raises(UsageError):
         till.call(HELD._replace(data=body))
     assert not homes.list_calls(till.agent)
@@ -173,7 +173,7 @@ def send_approved(shop: Shop) -> None:
 
 @pytest.mark.costly
 def test_rule_holds_what_exceeds_it_also_after_an_edit(shop: Shop) -> None:
-    """CALL-25, CALL-26."""
+    """CALL-32, CALL-33."""
     define(shop, RULE)
     approvals = ask(shop, 900, 1001, 700, 600)
     assert list_paid(shop) == [900, 600]
@@ -196,7 +196,7 @@ def test_rule_holds_what_exceeds_it_also_after_an_edit(shop: Shop) -> None:
 @pytest.mark.costly
 @pytest.mark.parametrize("is_handed_over", [True, False])
 def test_limit_holds_across_a_move(shop: Shop, is_handed_over: bool) -> None:
-    """CALL-26."""
+    """CALL-33."""
     define(shop, RULE)
     shop.sync()
     with shop.lose_copies():
@@ -208,7 +208,7 @@ def test_limit_holds_across_a_move(shop: Shop, is_handed_over: bool) -> None:
 
 @pytest.mark.costly
 def test_corrected_call_is_sent_once_and_its_original_gets_the_result(shop: Shop) -> None:
-    """CALL-24."""
+    """CALL-31."""
     define(shop, "")
     shop.ask('[{"order": "A", "amount": 5000}]')
     take_turns(shop.server, refund)
@@ -235,7 +235,7 @@ def test_corrected_call_is_sent_once_and_its_original_gets_the_result(shop: Shop
     ids=["none", "list", "tables"],
 )
 def test_always_writes_a_bounded_rule_and_activates_no_other_edit(shop: Shop, rules: str) -> None:
-    """CALL-27."""
+    """CALL-34."""
     define(shop, rules)
     file = shop.directory / "agent.toml"
     [approval] = ask(shop, 500)
@@ -260,7 +260,7 @@ def test_always_writes_a_bounded_rule_and_activates_no_other_edit(shop: Shop, ru
 
 @pytest.mark.costly
 def test_file_with_a_new_rule_is_in_effect_and_takes_options(shop: Shop) -> None:
-    """CALL-27."""
+    """CALL-34."""
     define(shop, RULE)
     [approval] = ask(shop, 2000)
     shop.server("approve", approval["id"], "--always")
@@ -274,7 +274,7 @@ def test_file_with_a_new_rule_is_in_effect_and_takes_options(shop: Shop) -> None
 
 @pytest.mark.costly
 def test_bad_rule_is_refused_with_its_line(shop: Shop) -> None:
-    """CALL-25."""
+    """CALL-32."""
     second = RULE + '[[connections.shop.allow]]\ncall = "POST /notes"\n'
     for rules in [
         second + "per_day = 0",
