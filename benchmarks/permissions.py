@@ -19,9 +19,10 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
-from peer.agents.connections.matching import PastCall, match_call
+from peer.agents.connections.matching import match_call
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import is_declared_read
+from peer.agents.connections.store import PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Connection, Rule
 from peer.agents.definition.rules import hash_rule, parse_rule

@@ -71,7 +71,7 @@ def test_call_is_approved_for_good_on_another_machine(
         return list(server("approve", "--json").json)
 
     [request] = wait_until(list_remote_requests)
-    assert ('{"order": 1042}' in request["text"], requests) == (True, [])
+    assert (request["fields"]["order"], requests) == (1042, [])
     server("approve", request["id"], "--always")
     wait_for_mail(laptop, '"receipt": 1')
     laptop("send", "clerk", "Handle it again.", "--kind", "question")

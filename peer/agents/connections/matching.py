@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from peer.agents.connections.fields import Field, parse_fields
 from peer.agents.connections.permissions import covers_target
+from peer.agents.connections.store import PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Condition, Connection, Rule
 from peer.agents.definition.rules import EXACT, describe_condition, hash_rule
@@ -27,13 +28,6 @@ from soma_protocol.errors import UsageError
 _SEPARATOR = re.compile(r'([\s,@/;\\?#%&<>"])')
 _NAME_CHARS = 60
 _MAX_REASONS = 3
-
-
-class PastCall(NamedTuple):
-    """A call that may have taken effect in the last 24 hours, and the hash of its rule."""
-
-    call: Call
-    rule_hash: str
 
 
 class Usage(NamedTuple):

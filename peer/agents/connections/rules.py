@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Any
 
 from peer.agents.connections.fields import Field, dump_values, parse_fields
-from peer.agents.connections.matching import PastCall, is_empty, measure_usage
+from peer.agents.connections.matching import is_empty, measure_usage
 from peer.agents.connections.permissions import CALLS_PER_DAY
-from peer.agents.connections.store import CallStore
+from peer.agents.connections.store import CallStore, PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Condition, Connection, Rule
 from peer.agents.definition.editing import set_rule
@@ -41,8 +41,7 @@ def load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | N
 
 
 def _list_past_calls(agent: LocalPeer, connection: Connection) -> list[PastCall]:
-    calls = agent.home[CallStore].list_unasked(connection.name, agent.clock.wall_ms() - DAY_MS)
-    return [PastCall(call.call, call.rule_hash) for call in calls]
+    return agent.home[CallStore].list_unasked(connection.name, agent.clock.wall_ms() - DAY_MS)
 
 
 def describe_usage(agent: LocalPeer, connection: Connection, rule: str | Rule) -> str:

@@ -129,6 +129,13 @@ class StoredCall(NamedTuple):
         return self.state == "approved" and self.sent_at > 0
 
 
+class PastCall(NamedTuple):
+    """A call that may have taken effect in the last 24 hours, and the hash of its rule."""
+
+    call: Call
+    rule_hash: str
+
+
 _FIELDS = ", ".join(StoredCall._fields)
 _PLACEHOLDERS = make_placeholders(StoredCall._fields)
 _IS_OPEN = f"state IN {OPEN_STATES}"
@@ -231,11 +238,15 @@ class CallStore(Store):
         rows = self._db.read(f"{sql} ORDER BY changed_at DESC, entry_id DESC", since_ms)
         return [StoredCall(*row) for row in rows]
 
-    def list_unasked(self, connection: str, since_ms: int) -> list[StoredCall]:
+    def list_unasked(self, connection: str, since_ms: int) -> list[PastCall]:
         """Return a connection's calls that a rule has let pass, and that may have taken effect."""
-        condition = "changed_at > ? AND connection = ? AND rule_hash <> '' AND send_count"
-        sql = f"SELECT {_FIELDS} FROM call WHERE {condition}"  # An order would not use the index.
-        return [StoredCall(*row) for row in self._db.read(sql, since_ms, connection)]
+        rows = self._db.read(
+            "SELECT rule_hash, connection, method, path, data FROM call"
+            " WHERE changed_at > ? AND connection = ? AND rule_hash <> '' AND send_count",
+            since_ms,
+            connection,
+        )
+        return [PastCall(Call(*row[1:]), row[0]) for row in rows]
 
     def prune(self, now_ms: int) -> None:
         """Delete the calls whose turns are deleted, unless they are open or count for a rule."""

@@ -16,9 +16,10 @@ from hypothesis import strategies as st
 
 from peer import Call, UsageError
 from peer.agents.connections.fields import correct_call, get_content_type, parse_fields
-from peer.agents.connections.matching import PastCall, match_call
+from peer.agents.connections.matching import match_call
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.rules import build_rule
+from peer.agents.connections.store import PastCall
 from peer.agents.definition.config import Connection, Rule
 from peer.agents.definition.rules import dump_rule, format_rule_table, hash_rule, parse_rule
 from peer.trust.approvals.store import NO_OPTIONS, DecisionOptions
