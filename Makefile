@@ -53,7 +53,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-core test-rest test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types types-portable layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
-        networks sandbox postgres gitea nanobot agentdojo mail-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
+        networks sandbox postgres gitea nanobot agentdojo mail-server browser-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -201,6 +201,10 @@ gitea:  ## Install Gitea for the tests of issues and pull requests (needs microm
 mail-server:  ## Install a published MCP server for the tests with a real mailbox (needs Dovecot)
 	test -x build/mail-server/bin/mcp-email-server || { $(PYTHON) -m venv build/mail-server && \
 	  build/mail-server/bin/pip install --quiet mcp-email-server==1.13.3; }
+
+browser-server:  ## Install Playwright's MCP server for the test with a real browser (needs npm and Chromium)
+	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/browser-server \
+	  @playwright/mcp@0.0.88
 
 nanobot:  ## Install nanobot, with which the benchmark `answer` compares a turn
 	test -d build/nanobot/tokenizer || { $(PYTHON) -m venv build/nanobot && \

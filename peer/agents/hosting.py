@@ -18,6 +18,7 @@ from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
 from peer.agents.connections.doubt import begin_doubt
+from peer.agents.connections.kept_servers import stop_kept_servers
 from peer.agents.definition.config import (
     AgentConfig,
     decode_agent_config,
@@ -614,9 +615,10 @@ def _withdraw(agent: LocalPeer) -> None:
 
 
 def delete_identity(folder: str) -> None:
-    """Delete an agent's identity directory, once its last turn and tick have ended."""
+    """Delete an agent's identity directory, once its last turn, tick and server have ended."""
     delete_tree(os.path.join(folder, "identity.json"))  # No further tick can start.
     for name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():
         with lock.wait_for_lock(folder, name, lambda: None):
             pass
+    stop_kept_servers(folder)
     delete_tree(folder)

@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from functools import partial
 
 from peer.agents.connections.doubt import begin_doubt
+from peer.agents.connections.kept_servers import stop_kept_servers
 from peer.agents.hosting import restore_definition
 from peer.agents.replication.machines import list_other_machines
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
@@ -65,6 +66,7 @@ def repair_peer(
         except HomeError:
             results[agent_folder] = None
             continue
+        stop_kept_servers(agent_folder)  # Their keepers have the database open.
         prepare = partial(_doubt_past_work, clock)
         results[agent_folder] = repair_home(agent_folder, agent, clock, entropy, prepare)
     repairs = []

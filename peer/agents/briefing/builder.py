@@ -27,6 +27,7 @@ from peer.agents.briefing.models import (
     TurnMessage,
     TurnOffer,
 )
+from peer.agents.connections.kept_servers import explain_lost_state
 from peer.agents.connections.states import describe_outcome
 from peer.agents.connections.store import CALL, CallStore
 from peer.agents.definition.config import load_agent_config
@@ -295,6 +296,7 @@ def _load_call_results(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMess
                 status=call.status,
                 is_error=bool(call.is_error),
                 is_corrected=call.original != call.call,
+                lost_state=explain_lost_state(peer, call) or None,
             ),
         )
         for call in filter(None, calls)

@@ -28,6 +28,8 @@ class TurnCall(TypedRow):
         status: The HTTP status code of the reply, or 0.
         is_error: Whether the reply reports a failure.
         is_corrected: Whether the owner has changed it. `path` and `data` have the new values.
+        lost_state: An explanation if its local MCP server has ended while it waited. The call and
+            later ones then go to a new server.
     """
 
     connection: str
@@ -38,6 +40,7 @@ class TurnCall(TypedRow):
     status: int
     is_error: bool
     is_corrected: bool
+    lost_state: str | None = None
 
 
 class HeldCall(TypedRow):

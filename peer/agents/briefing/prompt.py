@@ -532,6 +532,8 @@ def _format_call_result(call: TurnCall, text: str) -> str:
     heading = f"It has been sent. The reply{status}:"
     label = CORRECTION_NOTICE if call.is_corrected else "The call that you waited for:"
     lines = ["", label, quote_untrusted(format_call(request))]
+    if call.lost_state:
+        lines.append(f"Note that {call.lost_state}. Check its present state before you go on.")
     lines += [heading if call.state == "done" else "The result:"]
     quote = quote_request if call.state == "denied" else quote_untrusted  # The owner's own words.
     lines.append(quote(text[:MAX_REPLY_CHARS]))

@@ -6,6 +6,7 @@ fields       The decoded values of a call, and the owner's corrections of them.
 paths        The one form of a call that permission, the journal and the server all see.
 http         The transport of an HTTP API.
 mcp_client   The transport of an MCP server.
+kept_servers The local MCP servers that are running, and the rules for keeping their state.
 store        The changing calls.
 results      The result of a call, and its errors.
 permissions  The identity of a connection, and the patterns for a call's target.

@@ -18,6 +18,7 @@ from peer.agents.connections.fields import (
     parse_fields,
     require_readable,
 )
+from peer.agents.connections.kept_servers import find_request_id, list_server_notes
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import CALLS_PER_DAY
 from peer.agents.connections.results import require_connection
@@ -171,7 +172,7 @@ def _build_approvals(
 ) -> Iterator[Approval]:
     """Yield the calls' approvals, given the requests that have a reply which the agent lacks."""
     connections = {each.name: each for each in load_agent_config(agent.home).connections}
-    request_ids = [_find_request_id(agent, call) for call in calls]
+    request_ids = [find_request_id(agent, call) for call in calls]
     requests = agent.home[TurnStore].load_requests(request_ids)
     messages = agent.home.messages.get_many(request_ids)
     for call, request_id in zip(calls, request_ids, strict=True):
@@ -227,12 +228,6 @@ def _build_approval(
     )
 
 
-def _find_request_id(agent: LocalPeer, call: StoredCall) -> str:
-    store = agent.home[TurnStore]
-    record = store.find_cause(CALL, call.subject) or store.find_turn(call.turn_id)
-    return record.request_id if record else ""
-
-
 def _list_notes(agent: LocalPeer, call: StoredCall, *, has_new_reply: bool) -> Iterator[str]:
     """Yield the facts that the owner should know before deciding about a call."""
     if call.is_in_doubt:
@@ -241,12 +236,13 @@ def _list_notes(agent: LocalPeer, call: StoredCall, *, has_new_reply: bool) -> I
         yield call.reason
     if call.exceeded_limit and not call.is_in_doubt:
         yield call.exceeded_limit
+    yield from list_server_notes(agent, call)
     if has_new_reply or agent.home[CallStore].has_new_input(call):
         yield f"its request has newer input, which {agent.name} has yet to deal with"
     other = agent.home[CallStore].find(call.identical_id) if call.identical_id else None
     if other and (other.send_count or other.state in OPEN_STATES):
         state = "was sent" if other.send_count else "also waits"
-        yield f"an identical call {state} for the request {_find_request_id(agent, other)[:8]}"
+        yield f"an identical call {state} for the request {find_request_id(agent, other)[:8]}"
 
 
 def _list_undecided_calls(agent: LocalPeer) -> list[StoredCall]:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
@@ -30,6 +31,7 @@ from peer.agents.connections.approvals import (
 from peer.agents.connections.doubt import explain_doubt
 from peer.agents.connections.fields import parse_fields, require_readable
 from peer.agents.connections.http import HttpTransport
+from peer.agents.connections.kept_servers import find_request_id
 from peer.agents.connections.matching import match_call
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import (
@@ -109,10 +111,19 @@ class Attempt:
     read_count: int = 0
 
 
-def open_transport(agent: LocalPeer, host: LocalPeer, connection: Connection) -> Transport:
-    """Return the transport of a real connection. Only a server's loads the slow MCP SDK."""
+def open_transport(
+    agent: LocalPeer, host: LocalPeer, connection: Connection, request_id: str = ""
+) -> Transport:
+    """Return the transport of a real connection. Only a server's loads the slow MCP SDK.
+
+    Given a request, a local server is that request's own, and may outlast the transport.
+    """
     if connection.url:
         return HttpTransport(agent, connection)
+    if connection.mcp_command and request_id:
+        from peer.agents.connections.mcp_client.keeper import KeptTransport
+
+        return KeptTransport(agent, host, connection, request_id)
     from peer.agents.connections.mcp_client.transport import McpTransport
 
     return McpTransport(agent, host, connection)
@@ -507,8 +518,27 @@ def _build_result(call: StoredCall, attempt: Attempt) -> CallResult:
     )
 
 
-def send_approved_calls(agent: LocalPeer, opener: TransportOpener) -> None:
-    """Send each approved call once, and store the results. The caller holds `SENDER_LOCK`."""
+def _send_to_own_server(
+    agent: LocalPeer,
+    connection: Connection,
+    call: StoredCall,
+    opener: Callable[[Connection, str], Transport],
+) -> None:
+    request_id = find_request_id(agent, call)
+    client = ConnectionClient(agent, connection, lambda current: opener(current, request_id))
+    with closing(client):
+        client.send_approved(call.id)
+
+
+def send_approved_calls(
+    agent: LocalPeer,
+    opener: TransportOpener,
+    server_opener: Callable[[Connection, str], Transport] | None = None,
+) -> None:
+    """Send each approved call once, and store the results. The caller holds `SENDER_LOCK`.
+
+    If `server_opener` is given, it opens each local server instead, for the ID of a call's request.
+    """
     store = agent.home[CallStore]
     with agent.home.transaction():
         for call in store.list_open():
@@ -526,6 +556,9 @@ def send_approved_calls(agent: LocalPeer, opener: TransportOpener) -> None:
             call = calls[0]
             tried_ids.add(call.id)
             if (connection := find_connection(agent, call.connection)) and may_send(agent):
+                if server_opener and connection.mcp_command:
+                    _send_to_own_server(agent, connection, call, server_opener)
+                    continue
                 client = ConnectionClient(agent, connection, opener)
                 clients.setdefault(hash_connection(connection), client).send_approved(call.id)
     finally:

@@ -30,6 +30,7 @@ from peer.agents.connections.store import OPEN_STATES, CallStore
 from peer.agents.connections.transport import Call, NotSentError, Tool, ToolListing
 from peer.agents.definition.config import Connection
 from peer.agents.peers import open_host
+from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import write_private
 from peer.platform.unix_sockets import open_private_address
@@ -132,7 +133,11 @@ class Gateway:
             assert self._agent.folder is not None
             agent = open_peer(self._agent.folder, self._agent.identity, defer_key=True)
             stack.enter_context(closing(agent.home))
-            opener = partial(open_transport, agent, stack.enter_context(open_host(agent)))
+            host = stack.enter_context(open_host(agent))
+            turn = agent.home[TurnStore].find_turn(self.attempt.turn_id)
+            opener = partial(
+                open_transport, agent, host, request_id=turn.request_id if turn else ""
+            )
             client = stack.enter_context(closing(ConnectionClient(agent, connection, opener)))
             while (request := queue.get()) is not None:
                 channel, call, purpose, received_ms = request

@@ -3,7 +3,8 @@
 FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
 After the turn it ticks the agents of its machine through TICKER, so that a conversation between
 them does not wait for the scheduler. Nor does the repetition of a failed turn. If the service runs
-and the agent has nothing more to do, that tick is left to the service.
+and the agent has nothing more to do, that tick is left to the service. The process then stays as
+long as it keeps a local MCP server for a held call.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import os
 import sys
 from contextlib import suppress
 
+from peer.agents.connections.kept_servers import outlive_kept_servers
 from peer.agents.peers import open_host
 from peer.agents.replication.machines import exchanges_copies
 from peer.agents.runner import launcher
@@ -131,5 +133,6 @@ def _end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
 
 if __name__ == "__main__":
     gc.set_threshold(50_000, 20, 100)  # Imports allocate many objects, but leave little garbage.
-    main(sys.argv[1], int(sys.argv[2]), *sys.argv[3:])
+    with outlive_kept_servers():
+        main(sys.argv[1], int(sys.argv[2]), *sys.argv[3:])
     gc.freeze()  # Skips the final garbage collection.

@@ -2,7 +2,8 @@
 
 FOLDER is the agent's identity directory. A call has a process apart from any turn, so it is made
 while the agent is busy or out of budget, and delays no tick. Afterwards the process ticks the
-agent, so that the result does not wait for the scheduler.
+agent, so that the result does not wait for the scheduler. It then stays as long as it keeps a
+local MCP server.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.agents.connections.calls import open_transport, send_approved_calls
+from peer.agents.connections.kept_servers import outlive_kept_servers
 from peer.agents.connections.states import SENDER_LOCK
 from peer.agents.peers import open_host
 from peer.agents.runner.ticker import load_ticker
@@ -30,7 +32,8 @@ def main(folder: str, ticker_module: str = "") -> None:
         if not acquired:
             return
         with open_host(peer) as host, use_user_environment(host, ""):
-            send_approved_calls(peer, partial(open_transport, peer, host))
+            opener = partial(open_transport, peer, host)
+            send_approved_calls(peer, opener, server_opener=opener)
     if ticker_module:
         peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
@@ -38,4 +41,5 @@ def main(folder: str, ticker_module: str = "") -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    with outlive_kept_servers():
+        main(*sys.argv[1:])

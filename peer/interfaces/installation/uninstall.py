@@ -15,6 +15,7 @@ from functools import partial
 from itertools import pairwise, product
 from typing import NamedTuple
 
+from peer.agents.connections.kept_servers import stop_kept_servers
 from peer.agents.runner.launcher import end_dead_turn
 from peer.engines.connect.connections import find_connection, is_connected
 from peer.engines.connect.connector import Connector, list_connectors
@@ -210,10 +211,11 @@ def _disconnect(home: str, agent: Connector) -> None:
 
 
 def _find_processes(home: str) -> list[int]:
-    """Return the PIDs of a home's services, workers, turns and scheduled ticks."""
+    """Return the PIDs of a home's services, workers, turns, senders and scheduled ticks."""
     names = [name for hooks in list_hooks(ServiceHooks) for name in hooks.background_commands]
     modules = [
         "peer.agents.runner",
+        "peer.agents.runner.sender",
         CHAT_MODULE,
         PING_MODULE,
         *(name for name in names if "." in name),
@@ -236,6 +238,8 @@ def _stop_processes(home: str) -> None:
     for folder in _list_peer_folders(home):
         service.disable_service(folder)
         hand_back_work_in(folder)
+        with suppress(SomaError):  # The signals below end a keeper that does not obey.
+            stop_kept_servers(folder)
     for signal_number in (processes.TERMINATE, processes.KILL):
         for pid in _find_processes(home):
             processes.signal_process(pid, signal_number)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import Any
 
 from peer.agents.connections.mcp_client.local import start_local_server
@@ -36,7 +37,7 @@ class McpTransport:
 
     def send(self, call: Call, idempotency_key: str) -> Reply:
         """Call a tool. MCP has no place for the key. See `Transport`."""
-        arguments = _parse_arguments(call.data)
+        arguments = parse_arguments(call.data)
         return self._open_session().call_tool(call.method, arguments)
 
     def log_in(self, prompt: LoginPrompt) -> None:
@@ -59,25 +60,27 @@ class McpTransport:
     def _open_session(self) -> Session:
         if not (self._session and self._session.is_alive()):
             self.close()
-            self._session = Session(self._open_server)
+            self._session = Session(partial(open_server, self._agent, self._host, self._connection))
             self._session.wait_until_open()
         return self._session
 
-    @contextmanager
-    def _open_server(self) -> Iterator[Server]:
-        with _reopen(self._agent) as agent:
-            if self._connection.mcp_url:
-                yield RemoteServer(agent, self._connection)
-                return
-            with (
-                _reopen(self._host) as host,
-                start_local_server(agent, host, self._connection) as server,
-            ):
-                yield server
+
+@contextmanager
+def open_server(agent: LocalPeer, host: LocalPeer, connection: Connection) -> Iterator[Server]:
+    """Yield a connection's server to the thread of a `Session`, and then end any program."""
+    with reopen_peer(agent) as own_agent:
+        if connection.mcp_url:
+            yield RemoteServer(own_agent, connection)
+            return
+        with (
+            reopen_peer(host) as own_host,
+            start_local_server(own_agent, own_host, connection) as server,
+        ):
+            yield server
 
 
 @contextmanager
-def _reopen(peer: LocalPeer) -> Iterator[LocalPeer]:
+def reopen_peer(peer: LocalPeer) -> Iterator[LocalPeer]:
     """Yield a peer for the current thread, because a database serves only its own."""
     assert peer.folder is not None
     copy = open_peer(
@@ -87,7 +90,8 @@ def _reopen(peer: LocalPeer) -> Iterator[LocalPeer]:
         yield copy
 
 
-def _parse_arguments(data: str) -> dict[str, Any]:
+def parse_arguments(data: str) -> dict[str, Any]:
+    """Return the arguments of a tool, or raise `NotSentError` if they are no JSON object."""
     try:
         arguments = json.loads(data or "{}")
         json.dumps(arguments, ensure_ascii=False, allow_nan=False).encode()
