@@ -343,6 +343,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/channels/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
     "peer/agents/runner/launcher.py": {"_started"},
     "peer/agents/routines/checks.py": {"_started"},
+    "peer/agents/connections/kept_servers.py": {"keeper_threads"},  # Joined before the exit.
     "peer/interfaces/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},
     "protocol/soma_protocol/signing.py": {"_load_public_key"},

@@ -170,8 +170,8 @@ def explain_lost_state(agent: LocalPeer, call: StoredCall) -> str:
     if record and record.after_entry_id < call.entry_id:
         return ""
     return (
-        f"the server {connection.name} has not kept running while this call waited, so its state,"
-        " such as an open page, is lost"
+        f"the server {connection.name} has not kept running since this call began to wait, so its"
+        " state, such as an open page, is lost"
     )
 
 

@@ -40,7 +40,7 @@ def define_browser(url: str) -> str:
     return (
         f"[connections.browser]\nmcp = {json.dumps([*command, f'--executable-path={BROWSER}'])}\n"
         f'env.NODE_PATH = "{PACKAGES}"\nhosts = ["{url.removeprefix("http://")}"]\n'
-        'allow = ["browser_navigate", "browser_snapshot", "browser_type"]\n'
+        'env.no_proxy = "*"\nallow = ["browser_navigate", "browser_snapshot", "browser_type"]\n'
     )
 
 
