@@ -162,16 +162,26 @@ def is_server_needed(agent: LocalPeer, record: ServerRecord) -> bool:
 
 
 def explain_lost_state(agent: LocalPeer, call: StoredCall) -> str:
-    """Return a clause if the local server on which a call was made has ended, or else ""."""
+    """Return a clause if the local server for which a call was meant has ended, or else "".
+
+    That is the server which got the journal's previous call. A repeated turn gets the recorded
+    results of its earlier calls, so it may hold a click for a new server that has no page.
+    """
     connection = find_connection(agent, call.connection)
     if connection is None or not connection.mcp_command:
         return ""
+    earlier_ids = [
+        earlier.entry_id
+        for earlier in agent.home[CallStore].list_in_journal(call.journal_id)
+        if earlier.connection == call.connection and earlier.entry_id < call.entry_id
+        if earlier.send_count
+    ]
     record = find_server(agent, connection, find_request_id(agent, call))
-    if record and record.after_entry_id < call.entry_id:
+    if record and record.after_entry_id < max(earlier_ids, default=call.entry_id):
         return ""
     return (
-        f"the server {connection.name} has not kept running since this call began to wait, so its"
-        " state, such as an open page, is lost"
+        f"the server {connection.name} was stopped or restarted, so its earlier state, such as an"
+        " open page, is lost"
     )
 
 

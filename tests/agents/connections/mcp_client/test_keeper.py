@@ -120,7 +120,7 @@ def test_request_keeps_its_server_for_two_approvals_while_another_uses_its_own(
 
 def test_killed_keeper_is_reported_to_the_owner_and_the_agent(owner: Owner) -> None:
     """SERVER-1, SERVER-7."""
-    owner.ask("first 1", 1)
+    owner.ask("first 2", 1)
     [server] = owner.find_servers()
     keeper = server.parent()
     assert keeper is not None
@@ -128,7 +128,9 @@ def test_killed_keeper_is_reported_to_the_owner_and_the_agent(owner: Owner) -> N
     wait_until(lambda: not owner.find_processes())
     assert len(owner.list_notes()) == 1
     owner.approve(2)
-    assert owner.read_answers() == [[["empty"], "empty", True]]
+    assert (len(owner.list_notes()), len(owner.find_servers())) == (1, 1)  # It has had no `fill`.
+    owner.approve(3)
+    assert owner.read_answers() == [[["empty", "empty"], "empty", True]]
     wait_until(lambda: not owner.find_processes())
 
 
