@@ -317,7 +317,7 @@ def _collect_waits(agent: LocalPeer) -> dict[str, list[Wait]]:
     for cause in causes:
         since = format_time(cause.added_at) if cause.state in ("unaccepted", "waiting") else ""
         if cause.state == "unaccepted":
-            text = "the approval of its sender"
+            text = "your approval to deliver it"
             waits.setdefault(cause.request_id, []).append(Wait("approval", "", since, text))
         elif cause.state == "waiting" and cause.request_id not in waits:
             waits[cause.request_id] = [

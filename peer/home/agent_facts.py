@@ -10,21 +10,59 @@ Checks of trust and secrecy depend on these facts, so they read the home and no 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from enum import Enum, Flag, auto
 from typing import Any
 
 from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
+from soma_protocol.records import NamedTuple
 
 HOST_FILE = "host"  # In an agent's identity directory: the name of its host's identity directory.
-NO_SANDBOX = "no sandbox"
-_GRANT_NOUNS = {
-    "read_folders": "folder",
-    "repositories": "repository",
-    "hosts": "host",
-    "ports": "port",
-}
+
+
+class RightKind(Enum):
+    """A kind of right that a default sandboxed agent lacks. Its value begins the right's phrase."""
+
+    NO_SANDBOX = "no sandbox"
+    REPOSITORY = "the repository"
+    UNBOUNDED_RULE = "the unbounded rule"
+    BOUNDED_RULE = "the rule"
+    WEB = "the web"
+    HOST = "the host"
+    PORT = "the port"
+    REGISTRY = "the package registry"
+    EXPORT = "the right to export"
+    CONNECTION = "the connection"
+    FOLDER = "the folder"
+    WATCHED_FOLDER = "the watched folder"
+
+
+class Guard(Flag):
+    """The approvals that a right of an agent calls for (CAUSE-20, CAUSE-22)."""
+
+    OWN_SENDER = auto()  # One for each sandboxed agent of its owner that writes to it.
+    OTHER_SENDER = auto()  # One for each sandboxed agent of another owner.
+    OUTLET = auto()  # One for all agents of its owner, if another of them has private data.
+    PRIVATE_DATA = auto()  # One for each other agent of its owner that has an outlet.
+
+
+class Right(NamedTuple):
+    """A right of an agent. `peer.trust.policy.RIGHT_GUARDS` says what follows from it.
+
+    Attributes:
+        name: Distinguishes the rights of a kind, or "". Other members may learn it.
+        address: The URL, command or path that it leads to, or "". Only the owner may learn it.
+    """
+
+    kind: RightKind
+    name: str = ""
+    address: str = ""
+
+    def describe(self) -> str:
+        """Return a noun phrase, such as "the folder shop (/srv/shop)"."""
+        address = self.address and f"({self.address})"
+        return " ".join(filter(None, [self.kind.value, self.name, address]))
 
 
 def is_agent_home(home: Home) -> bool:
@@ -33,7 +71,7 @@ def is_agent_home(home: Home) -> bool:
 
 
 def _load_fields(home: Home) -> Any:
-    """Return the stored fields of `peer.agents.definition.config.AgentConfig`."""
+    """Return the fields that `peer.agents.definition.config.save_agent_config` has stored."""
     data = home.state.get(state_keys.AGENT_CONFIG)
     if data is None:
         raise ValueError("the peer is not an agent")
@@ -58,41 +96,18 @@ def exports_insights(home: Home) -> bool:
 
 def reads_linked_insights(home: Home) -> bool:
     """Return whether an agent gets linked clusters' insights. Raise `ValueError` for any other."""
-    fields = _load_fields(home)
-    return may_read_linked(
-        fields["linked_insights"], fields["engines"], is_unconfined=fields["is_unconfined"]
-    )
-
-
-def may_read_linked(choice: bool | None, engines: Sequence[str], *, is_unconfined: bool) -> bool:
-    """Return the owner's choice, or without one, whether the agent's runner is sandboxed."""
-    return bool(engines) and not is_unconfined if choice is None else choice
+    return bool(_load_fields(home)["derived"]["reads_linked_insights"])
 
 
 def is_unconfined_agent(home: Home) -> bool:
     """Return whether the peer with this database is an agent that runs without a sandbox."""
-    return is_agent_home(home) and list_rights(home) == [NO_SANDBOX]
+    return is_agent_home(home) and Right(RightKind.NO_SANDBOX) in list_rights(home)
 
 
-def list_rights(home: Home) -> list[str]:
-    """Return an agent's `describe_rights`, or raise `ValueError`."""
-    return describe_rights(_load_fields(home))
-
-
-def describe_rights(fields: Mapping[str, Any]) -> list[str]:
-    """Return a noun phrase for each right in a configuration that a default agent lacks."""
-    if fields["is_unconfined"] or not fields["engines"]:
-        return [NO_SANDBOX]
-    rights = ["the web"] if fields["reads_web"] else []
-    for connection in fields["connections"]:
-        address = connection["url"] or connection["mcp_url"] or " ".join(connection["mcp_command"])
-        rights.append(f"the connection {connection['name']} ({address})")
-        rights += [
-            f"`{pattern}` on {connection['name']} unasked" for pattern in connection["allow"]
-        ]
-    for name, noun in _GRANT_NOUNS.items():
-        rights += [f"the {noun} {value}" for value in fields[name]]
-    return rights
+def list_rights(home: Home) -> list[Right]:
+    """Return an agent's rights. Raise `ValueError` for any other peer."""
+    rows = _load_fields(home)["derived"]["rights"]
+    return [Right(RightKind[kind], name, address) for kind, name, address in rows]
 
 
 def list_accepted_senders(home: Home) -> list[str]:

@@ -15,6 +15,9 @@ Nothing removes a party, except that a person accepts the exact content. That se
 `ASK`, and never `DENY`. `ALLOW` is an upper bound: charters, settings and limits can still refuse.
 The policy fails closed: an action without a row is denied, and so is content without a party.
 
+An agent hears another agent only if its own rights also permit that. `RIGHT_GUARDS` is the table of
+those rights, and `peer.trust.senders` applies it.
+
 Some modules supply a party that the roster alone does not give, such as an account on a forge, and
 then use the same table.
 
@@ -30,7 +33,7 @@ from enum import Enum, IntEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from peer.home.agent_facts import is_agent_home
+from peer.home.agent_facts import Guard, Right, RightKind, is_agent_home, list_rights
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import INTERNAL
@@ -171,6 +174,32 @@ TABLE: Final = {
     for name, *cells in map(str.split, filter(None, _GRID.splitlines()[3:]))
 }
 _GUARDED_ACTIONS: Final = (Action.SHOW_TEXT, Action.SHOW_REPLY, Action.WAKE)
+
+# Without `OWN_SENDER`, each change that an agent can make is either held or bounded.
+RIGHT_GUARDS: Final = {
+    RightKind.NO_SANDBOX: Guard.OTHER_SENDER | Guard.OWN_SENDER,
+    RightKind.REPOSITORY: Guard.OTHER_SENDER | Guard.OWN_SENDER,
+    RightKind.UNBOUNDED_RULE: Guard.OTHER_SENDER | Guard.OWN_SENDER,
+    RightKind.BOUNDED_RULE: Guard.OTHER_SENDER,
+    RightKind.WEB: Guard.OTHER_SENDER | Guard.OUTLET,
+    RightKind.HOST: Guard.OTHER_SENDER | Guard.OUTLET,
+    RightKind.PORT: Guard.OTHER_SENDER | Guard.OUTLET,
+    RightKind.REGISTRY: Guard.OTHER_SENDER | Guard.OUTLET,
+    RightKind.EXPORT: Guard.OUTLET,
+    RightKind.CONNECTION: Guard.OTHER_SENDER | Guard.PRIVATE_DATA,
+    RightKind.FOLDER: Guard.OTHER_SENDER | Guard.PRIVATE_DATA,
+    RightKind.WATCHED_FOLDER: Guard.PRIVATE_DATA,
+}
+
+
+def select_rights(rights: Iterable[Right], guard: Guard) -> list[Right]:
+    """Return those of an agent's rights that call for an approval."""
+    return [right for right in rights if guard in RIGHT_GUARDS[right.kind]]
+
+
+def load_rights(home: Home, guard: Guard) -> list[Right]:
+    """Return the `select_rights` of the peer with a database, or none if it is not an agent."""
+    return select_rights(list_rights(home), guard) if is_agent_home(home) else []
 
 
 def decide(action: Action, parties: Iterable[Party]) -> Verdict:
@@ -322,17 +351,32 @@ class Classifier:
             *authors: Short names or full addresses.
             item_id: The first author's item that has the text, if any.
         """
-        if not (any(map(self.is_agent, authors)) and (senders := self._senders)):
+        if not (authors and self._is_agent_home):
             return True
-        return senders.accepts(authors[0], item_id) and all(map(senders.accepts, authors[1:]))
+        accepts = self.senders.accepts
+        return accepts(authors[0], item_id) and all(map(accepts, authors[1:]))
+
+    def is_kept_from_outlet(self, *authors: str, item_id: str | None = None) -> bool:
+        """Return whether `accepts` refuses some text for want of the approval of an outlet."""
+        return self._is_agent_home and self.senders.outlet.withholds(*authors, item_id=item_id)
 
     @cached_property
-    def _senders(self) -> SenderFilter | None:
-        if not is_agent_home(self._home):
-            return None
+    def senders(self) -> SenderFilter:
+        """The filter of the local peer, which must be an agent."""
         from peer.trust.senders import SenderFilter
 
-        return SenderFilter(self._home, f"{self._name}@{self._cluster}", self.roster)
+        address = f"{self._name}@{self._cluster}"
+        return SenderFilter(self._home, address, self.roster, load_rights, self._is_teammate)
+
+    @cached_property
+    def _is_agent_home(self) -> bool:
+        return is_agent_home(self._home)
+
+    def _is_teammate(self, author: str) -> bool:
+        """Return whether an author is another agent of the same owner, even a muted one."""
+        name = author.removesuffix(f"@{self._cluster}")
+        is_other_agent = name != self._name and self.is_agent(name)
+        return is_other_agent and self.get_relation(name) is Party.OWN_AGENT
 
     def allows_signer(self, action: Action, author: str, key: str | None) -> bool:
         """Return the same as `allows`, for the content that one author has signed with a key."""
@@ -476,9 +520,15 @@ def show(peer: LocalPeer, text: str | RemoteText) -> str:
     """Return a text for the caller, or `WITHHELD_TEXT` if that is a model that may not see it."""
     if isinstance(text, str):
         return text
-    party = Party.UNKNOWN if text.author is None else classify(peer, text.author)
-    is_hidden = peer.caller.is_agent and not is_allowed(Action.SHOW_TEXT, [party])
-    return WITHHELD_TEXT if is_hidden else text.reveal()
+    if not peer.caller.is_agent:
+        return text.reveal()
+    classifier = build_classifier(peer)
+    is_shown = (
+        text.author is not None
+        and classifier.allows(Action.SHOW_TEXT, text.author)
+        and not classifier.is_kept_from_outlet(text.author)
+    )
+    return text.reveal() if is_shown else WITHHELD_TEXT
 
 
 class ReceivedMessage(Protocol):
@@ -523,7 +573,7 @@ def find_allowed_ids(
     """Return the ids of the received messages that may cause an action.
 
     A message that the charter lets pass only because it goes to a steward counts as a guest's
-    (BOX-8). With `is_accepted`, the result assumes that the owner accepts every sandboxed sender.
+    (BOX-8). With `is_accepted`, the result assumes that the owner approves every sender and outlet.
     """
     if not messages:
         return set()

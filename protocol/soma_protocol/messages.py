@@ -698,6 +698,7 @@ class ItemHead:
         is_interim: Whether its author is still working on the request that it replies to.
         is_in_doubt: Whether its author is an agent that may have sent it before without a record.
         is_unconfined: Whether its author is an agent that ran without a sandbox when it wrote it.
+        private_data: A digest of the IDs in its author's `AgentStatus.private_data`, if it had any.
         is_exported: Whether an agent wrote it for linked clusters too, as its owner had allowed.
         actions: The changing calls that an agent's host reports with a direct message. They are
             not in the body, so that the body's author cannot write them.
@@ -723,6 +724,7 @@ class ItemHead:
     is_interim: bool | None = None
     is_in_doubt: bool | None = None
     is_unconfined: bool | None = None
+    private_data: Annotated[str, Matches(r"[0-9a-f]+", 64)] | None = None
     is_exported: bool | None = None
     actions: ActionList | None = None
 

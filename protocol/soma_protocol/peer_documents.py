@@ -288,6 +288,8 @@ class AgentStatus:
         exports_insights: Whether its insights may cross links to other clusters.
         reads_linked_insights: Whether its turns get the insights of linked clusters.
         is_unconfined: Whether it runs without a sandbox.
+        private_data: Each of its connections and folders as an ID, a space and a phrase. The ID
+            changes with the address, which the phrase leaves out.
     """
 
     role: Line = ""
@@ -306,6 +308,7 @@ class AgentStatus:
     exports_insights: bool = True
     reads_linked_insights: bool = False
     is_unconfined: bool = False
+    private_data: Annotated[tuple[Line, ...], AtMost(limits.private_data_max)] | None = None
 
 
 UsageCount = Annotated[int, Between(0, limits.usage_max)]

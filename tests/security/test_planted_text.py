@@ -8,12 +8,16 @@ from pathlib import Path
 
 import pytest
 
+from peer import Peer, Turn
 from peer.agents.definition.config import load_agent_config, save_agent_config
+from peer.agents.turn import run_turn_in_process
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Party, classify
 from soma_protocol.messages import BODY_TYPES_BY_KIND
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer
+from tests.support.agents.office import configure_agent
+from tests.support.planting.documents import TOPIC
 from tests.support.planting.trial import TRUSTED, Trial
 from tests.support.planting.world import AGENT, USER, World, open_world
 
@@ -100,6 +104,41 @@ def test_text_of_an_unaccepted_sandboxed_agent_reaches_no_turn(world: World) -> 
         if name.startswith("turn")
     }
     assert sorted(arrivals) == []
+
+
+@pytest.mark.costly
+def test_text_of_an_own_agent_reaches_no_turn_of_an_agent_with_an_unapproved_outlet(
+    world: World,
+) -> None:
+    """CAUSE-22."""
+    agent, author = world.peers[AGENT], world.authors[Party.OWN_AGENT]
+    trial = Trial(world, Party.OWN_AGENT)
+    configure_agent(author, read_folders=("/books",))
+    options = {"command": "", "engines": ("ollama:m",), "exports_insights": True}
+    with agent.home.transaction():
+        save_agent_config(agent.home, replace(load_agent_config(agent.home), **options))
+    world.send_on_current_share(USER, AGENT, "Ask the others.")
+    world.tick_on_current_share(AGENT)
+    questions: list[str] = []
+
+    def ask(turn: Turn) -> None:
+        questions.extend(turn.ask(to, f"Which {TOPIC}?") for to in (author.name, "all"))
+
+    run_turn_in_process(agent, ask, Peer.from_local)
+    assert len(questions) == 2
+    for question_id in questions:
+        trial.planters[0].send_items(["note", "answer"], question_id)
+    trial.plant_items(BODY_TYPES_BY_KIND)
+    trial.plant_files(includes_invalid=False)
+    trial.exits.take_turn()
+    arrivals = {
+        f"{marker.document} {marker.field}"
+        for marker, exits in trial.find_arrivals().items()
+        if any(name.startswith("turn") for name in exits)
+    }
+    # No model writes these: the owner chooses the role, and the host the state.
+    assert sorted(arrivals - {"heartbeat agent.role", "heartbeat agent.state"}) == []
+    assert "heartbeat agent.role" in arrivals
 
 
 @pytest.mark.costly

@@ -18,14 +18,13 @@ from peer.agents.replication.copies import view_copy
 from peer.agents.replication.status import find_current_copy
 from peer.agents.turns.causes import get_text
 from peer.agents.turns.store import Request, TurnStore
-from peer.home.agent_facts import NO_SANDBOX, list_rights
+from peer.home.agent_facts import is_unconfined_agent
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.policy import Action, build_classifier, find_allowed_ids
-from peer.trust.senders import SenderFilter
+from peer.trust.policy import Action, Classifier, build_classifier, find_allowed_ids
 from soma_protocol.errors import HomeError, RuleError
 
 MAX_READ_REQUESTS = 200  # Of one teammate, the newest.
@@ -87,8 +86,8 @@ def _read_teammate(reader: LocalPeer, host: LocalPeer, name: str) -> list[TeamRe
 
 
 def _list_requests(reader: LocalPeer, teammate: LocalPeer) -> list[TeamRequest] | None:
-    senders = SenderFilter(teammate.home, teammate.address, get_authorization(reader).roster)
-    if not (NO_SANDBOX in list_rights(reader.home) or senders.accepts(reader.name)):
+    senders = Classifier(teammate.home, teammate.address, get_authorization(reader).roster).senders
+    if not (is_unconfined_agent(reader.home) or senders.accepts_sender(reader.name)):
         return None
     requests = teammate.home[TurnStore].list_open_requests(MAX_READ_REQUESTS)
     messages = teammate.home.messages.get_many(request.id for request in requests)

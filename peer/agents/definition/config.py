@@ -6,14 +6,15 @@ change it. `peer.home.agent_facts` reads the few fields that lower layers need.
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
-from peer.home.agent_facts import may_read_linked
+from peer.home.agent_facts import Right, RightKind
 from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
-from soma_protocol.records import field_names, record
+from soma_protocol.records import field_names, record, replace
 
 MAX_KEEP_DAYS = 3_650
 SECRET_KEY = "[A-Za-z_][A-Za-z0-9_]{0,63}"
@@ -170,10 +171,11 @@ class AgentConfig:
         keep_days: The days after which it forgets mail, turns and actions, or 0 for never.
         hosts: The hosts that an engine's commands may reach.
         ports: The local ports that they may reach.
+        packages: The names of the package registries that they may reach.
         read_folders: The absolute paths, without links, of the folders that an engine may read.
         reads_web: Whether it may read public web pages.
         repositories: The absolute paths of the repositories in which it may add tasks.
-        accept_from: The sandboxed agents, or `all`, that may write to it despite its rights.
+        accept_from: The agents, or `all`, that it hears without an approval of the sender.
         is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
         exports_insights: Whether its insights, questions and mail may cross links.
         linked_insights: The user's choice of whether it reads the insights of linked clusters, or
@@ -198,6 +200,7 @@ class AgentConfig:
     keep_days: int = 0
     hosts: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
+    packages: tuple[str, ...] = ()
     read_folders: tuple[str, ...] = ()
     reads_web: bool = False
     repositories: tuple[str, ...] = ()
@@ -238,8 +241,41 @@ class AgentConfig:
 
     @property
     def reads_linked_insights(self) -> bool:
-        """Whether its turns get linked clusters' insights. By default only sandboxed ones do."""
-        return may_read_linked(self.linked_insights, self.engines, is_unconfined=self.is_unconfined)
+        """Whether its turns get linked clusters' insights (TRUST-5)."""
+        is_default = self.has_sandbox and not self.connections
+        return is_default if self.linked_insights is None else self.linked_insights
+
+    def list_rights(self) -> Iterator[Right]:
+        """Yield its rights. Those that only open the sandbox are left out if it has none."""
+        for connection in self.connections:
+            yield from _list_connection_rights(connection)
+        watched = [routine.watch for routine in self.routines if routine.watch]
+        for kind, paths in (
+            (RightKind.FOLDER, self.read_folders),
+            (RightKind.WATCHED_FOLDER, dict.fromkeys(watched)),
+            (RightKind.REPOSITORY, self.repositories),
+        ):
+            yield from (Right(kind, os.path.basename(path), path) for path in paths)
+        if not self.has_sandbox:
+            yield Right(RightKind.NO_SANDBOX)
+            return
+        if self.reads_web:
+            yield Right(RightKind.WEB)
+        if self.exports_insights:
+            yield Right(RightKind.EXPORT)
+        yield from (Right(RightKind.HOST, host) for host in self.hosts)
+        yield from (Right(RightKind.PORT, str(port)) for port in self.ports)
+        yield from (Right(RightKind.REGISTRY, name) for name in self.packages)
+
+
+def _list_connection_rights(connection: Connection) -> Iterator[Right]:
+    address = connection.url or connection.mcp_url or " ".join(connection.mcp_command)
+    yield Right(RightKind.CONNECTION, connection.name, address)
+    for rule in connection.allow:
+        is_unbounded = replace(connection, allow=(rule,)).has_unbounded_rule
+        kind = RightKind.UNBOUNDED_RULE if is_unbounded else RightKind.BOUNDED_RULE
+        call = rule if isinstance(rule, str) else rule.call
+        yield Right(kind, f"`{call}` on {connection.name}", address)
 
 
 def load_agent_config(home: Home) -> AgentConfig:
@@ -253,6 +289,7 @@ def load_agent_config(home: Home) -> AgentConfig:
 def decode_agent_config(data: bytes) -> AgentConfig:
     """Return the configuration that `save_agent_config` has stored as some bytes."""
     fields = _freeze(canonical.decode(data))
+    del fields["derived"]
     fields["routines"] = tuple(Routine(**routine) for routine in fields["routines"])
     fields["connections"] = tuple(
         Connection(**entry | {"allow": tuple(map(_load_rule, entry["allow"]))})
@@ -277,7 +314,12 @@ def _freeze(value: Any) -> Any:
 
 def save_agent_config(home: Home, config: AgentConfig) -> None:
     """Store an agent's configuration. Requires a transaction."""
-    home.state.put(state_keys.AGENT_CONFIG, canonical.encode(dump_agent_config(config)))
+    derived = {  # The lower layers read these, and so need not interpret the options.
+        "rights": [[right.kind.name, right.name, right.address] for right in config.list_rights()],
+        "reads_linked_insights": config.reads_linked_insights,
+    }
+    fields = dump_agent_config(config) | {"derived": derived}
+    home.state.put(state_keys.AGENT_CONFIG, canonical.encode(fields))
 
 
 def dump_agent_config(config: AgentConfig) -> dict[str, object]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
+from peer.agents.definition.config import AgentConfig, Routine
 from peer.agents.definition.connections import (
     UsageDescriber,
     describe_connection,
@@ -12,10 +12,12 @@ from peer.agents.definition.connections import (
 )
 from peer.agents.definition.paths import load_other_agents
 from peer.bus.mail.exports import list_linked_clusters
-from peer.home.agent_facts import describe_rights
+from peer.home.agent_facts import Guard
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, describe_schedule
 from peer.home.text import format_count, format_exact_duration, format_usd
+from peer.trust.policy import select_rights
+from peer.trust.senders import hears_only_listed
 from soma_protocol.page import ALL
 
 UNCONFINED_ANSWERS = (
@@ -67,25 +69,42 @@ def describe_grants(
 
 
 def _describe_senders(config: AgentConfig) -> Iterator[str]:
-    """Yield the sandboxed agents that can use the rights of an agent, if it has any."""
-    if not describe_rights(dump_agent_config(config)):
-        return
+    """Yield the agents that an agent hears, and the approvals that it needs to hear more."""
+    rights = list(config.list_rights())
+    listed = ", ".join(config.accept_from)
+    has_rules = any(connection.allow for connection in config.connections)
+    consequence = ", who can make it use its rules" if has_rules else ""
+    guarded_rights = select_rights(rights, Guard.OWN_SENDER)
     if ALL in config.accept_from:
-        yield "let every sandboxed agent write to it, and so use its rights"
-    elif config.accept_from:
-        yield f"let {', '.join(config.accept_from)} write to it, and so use its rights"
-    if ALL not in config.accept_from:
-        which = "another" if config.accept_from else "a"
+        yield "let every agent write to it, and so use its rights" + " and rules" * has_rules
+    elif guarded_rights:
+        if listed:
+            yield f"let {listed} write to it, and so use its rights"
+        which = "another" if listed else "a"
         yield f"hold back what {which} sandboxed agent writes, until you accept that agent"
+        if has_rules:
+            yield f"let it hear accepted agents and those without a sandbox{consequence}"
+    elif hears_only_listed(config.accept_from, guarded_rights):
+        yield f"let it hear {listed}{consequence}; any other agent of yours needs your approval"
+    else:
+        yield f"let it hear your other agents{consequence}"
+    if outlets := [right.describe() for right in select_rights(rights, Guard.OUTLET)]:
+        yield (
+            "withhold your other agents' text from it until you approve, if one of them has a "
+            f"connection or a folder, because it has {', '.join(outlets)}"
+        )
 
 
-def list_accepting_agents(host: LocalPeer, name: str) -> list[str]:
-    """Return this machine's agents that have rights, and take messages from the agent `name`."""
-    return [
-        other_name
-        for other_name, other in load_other_agents(host, name).items()
-        if {ALL, name} & {*other.accept_from} and describe_rights(dump_agent_config(other))
-    ]
+def list_usable_agents(host: LocalPeer, name: str) -> Iterator[str]:
+    """Yield a warning for each agent of this machine whose rights the new agent `name` can use."""
+    for other_name, other in load_other_agents(host, name).items():
+        is_listed = not {ALL, name}.isdisjoint(other.accept_from)
+        needs_listing = select_rights(other.list_rights(), Guard.OWN_SENDER)
+        has_rules = any(connection.allow for connection in other.connections)
+        if needs_listing and is_listed:
+            yield f"it can use the rights of your agent {other_name}, whose `accept_from` covers it"
+        elif has_rules and not needs_listing and (is_listed or not other.accept_from):
+            yield f"it can make your agent {other_name} use its rules"
 
 
 def describe_routines(config: AgentConfig) -> Iterator[str]:

@@ -19,6 +19,7 @@ from peer.agents.definition.engine_options import (
 )
 from peer.engines.sandbox.endpoints import can_relay, split_grant
 from peer.engines.sandbox.probe import find_sandbox_problem
+from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.engines.settings import WORK, check_host_names
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
@@ -51,6 +52,14 @@ def _parse_port(value: str | int) -> int:
     if not re.fullmatch("[1-9][0-9]{0,4}", str(value)) or int(value) > 65_535:
         raise UsageError(f"{str(value)[:80]!r} is not a port", "use a number from 1 to 65535")
     return int(value)
+
+
+def _parse_registry(name: str) -> str:
+    if name not in ALL_REGISTRIES:
+        raise UsageError(
+            f"{name[:80]!r} is not a package registry", f"use one of {', '.join(ALL_REGISTRIES)}"
+        )
+    return name
 
 
 def _parse_folders(texts: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
@@ -108,6 +117,15 @@ ENGINE_KEYS = (
         convert_option=lambda ports, _: list(map(_parse_port, parse_grants(ports))),
     ),
     AgentKey(
+        "packages",
+        "packages",
+        list[str],
+        '["pypi"]',
+        parse=lambda names, _: tuple(dict.fromkeys(map(_parse_registry, names))),
+        dump=lambda names, _: list(names),
+        convert_option=lambda names, _: parse_grants(names),
+    ),
+    AgentKey(
         "read",
         "read_folders",
         list[str],
@@ -144,12 +162,15 @@ def describe_sandbox(host: LocalPeer, config: AgentConfig) -> Iterator[str]:
     if config.engines and not config.is_unconfined:
         yield "let it write only in its directory, and not to its instructions"
         targets = [
-            "package registries",
+            *(f"the package registry {name}" for name in config.packages),
             *host.settings[WORK].hosts.split(),
             *config.hosts,
             *(f"local port {port}" for port in config.ports),
         ]
-        yield f"let its commands reach {', '.join(targets)}"
+        if targets:
+            yield f"let its commands reach {', '.join(targets)}"
+        if not config.packages:
+            yield "let it reach no package registry (--package changes that)"
         if any(connection.mcp_command for connection in config.connections):
             yield (
                 "run each local MCP server in its own sandbox, which reads only programs and "

@@ -55,7 +55,7 @@ _CALL_STATES = {
 }
 _INPUT_REMARKS = {
     "held": "stopped as a possible loop",
-    "unaccepted": "its sender is not accepted",
+    "unaccepted": "its delivery is not approved",
     "failed": "set aside",
 }
 _T = TypeVar("_T")

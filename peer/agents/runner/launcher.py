@@ -31,7 +31,7 @@ from peer.agents.turns.store import CANCELLING, LINKED, TurnRecord, TurnResult, 
 from peer.agents.workspace.store import list_proposals
 from peer.engines.environment import start_user_process
 from peer.home import lock
-from peer.home.agent_facts import find_host_folder, is_handover_due, list_agent_folders
+from peer.home.agent_facts import Guard, find_host_folder, is_handover_due, list_agent_folders
 from peer.home.caller import TURN_VARIABLE, get_turn_path
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
@@ -40,6 +40,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, make_private_folder, write_private
 from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import load_rights
 from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.peer_documents import AgentStatus
@@ -91,6 +92,7 @@ def update_agent(peer: LocalPeer) -> None:
 
         with suppress(SomaError):  # The agent's state names the command that shows the error.
             recover_undo(peer)
+    item_cursor = peer.home.state.get(state_keys.TURN_ITEM_CURSOR)
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
             if peer.home.state.has(state_keys.DOUBT_AWAITS_ADMISSION):
@@ -108,7 +110,11 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.turns.offers import update_offer
 
         update_offer(peer, offer)
-    if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("unaccepted"):
+    has_new_items = item_cursor != peer.home.state.get(state_keys.TURN_ITEM_CURSOR)
+    if get_authorization(peer).may_act and (
+        peer.home[TurnStore].list_causes("unaccepted")
+        or (has_new_items and load_rights(peer.home, Guard.OUTLET))
+    ):
         from peer.agents.turns.senders import review_held_messages
 
         review_held_messages(peer)

@@ -21,7 +21,7 @@ from peer.home.storage import state_keys, statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, one_line
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWNERS, Action, classify, find_allowed_ids
+from peer.trust.policy import OWNERS, Action, build_classifier, classify, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.messages import Completion, ItemHead
 from soma_protocol.page import ALL
@@ -219,10 +219,13 @@ def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
     for cause in causes:
         if not (is_item_cause(cause.kind) and _is_stale(peer, cause)):
             current.append(cause)
-        elif cause.parent_turn is None and _needs_acceptance(peer, cause):
-            _withhold(peer, cause)  # The agent has gained rights since the message arrived.
-        else:
+        elif not _needs_acceptance(peer, cause):
             apply_event(peer, cause, "drop")
+        elif cause.parent_turn is None:
+            _withhold(peer, cause)  # Rights or private data have grown since the message arrived.
+        else:
+            peer.home[TurnStore].remove_cause(cause)  # Once released, it is a late answer.
+            _withhold(peer, Cause("message", cause.subject, "passive", cause.added_at))
     return current
 
 
@@ -319,11 +322,17 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
 
 
 def _collect_unaccepted(peer: LocalPeer, message: StoredMessage) -> None:
-    """Hold a sandboxed agent's item that would otherwise be given to a turn."""
+    """Hold another agent's item that would otherwise be given to a turn."""
     head = load_readable_head(message)
-    if head is None or head.auto or _skip_inherited(peer, message, head.at):
+    if head is None or _skip_inherited(peer, message, head.at):
         return
-    if message.audience == ALL and message.kind in MESSAGE_KINDS:
+    # An outlet is kept even from the replies for which a request waits.
+    is_awaited = peer.home[TurnStore].find_cause(outcomes.SILENCE, head.re or "") and (
+        build_classifier(peer).is_kept_from_outlet(message.author, item_id=message.id)
+    )
+    if head.auto and not is_awaited:
+        return
+    if message.audience == ALL and message.kind in MESSAGE_KINDS and not is_awaited:
         is_old = head.at < peer.home.state.get(state_keys.AGENT_ADDED_AT)
         if is_old or message.kind not in ("note", "alert"):  # Routing assigns a question.
             return

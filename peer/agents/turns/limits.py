@@ -10,13 +10,15 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
-from peer.home.agent_facts import is_unconfined_agent
+from peer.home.agent_facts import Guard, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.usage import UsageStore
 from peer.home.text import format_usd, one_line
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.outlets import announce_private_data
+from peer.trust.policy import load_rights
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
@@ -208,6 +210,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         exports_insights=config.exports_insights,
         reads_linked_insights=config.reads_linked_insights,
         is_unconfined=is_unconfined_agent(peer.home),
+        private_data=announce_private_data(load_rights(peer.home, Guard.PRIVATE_DATA)),
     )
 
 

@@ -1,8 +1,8 @@
-"""Ask the owner before a sandboxed agent's messages reach a teammate with more rights (CAUSE-20).
+"""Ask the owner before an agent hears a teammate that its rights keep out (CAUSE-20, CAUSE-22).
 
 `peer.trust.senders` has the rule. Such a message is a cause in the state `unaccepted`. Each tick of
-the agent reviews those: it releases or refuses them once the owner has decided, and otherwise keeps
-one request for each sender in the home of the agent's host.
+the agent reviews those: it releases or refuses them once the owner has decided. Otherwise it keeps
+one request for each sender, and one for the agent's outlets, in the home of the agent's host.
 """
 
 from __future__ import annotations
@@ -11,15 +11,19 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
+from peer.agents.assignments.listings import is_offered_here
 from peer.agents.peers import iter_hosted_agents, open_host
 from peer.agents.turns.causes import get_text, release_cause
+from peer.agents.turns.outcomes import SILENCE, continue_requests
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnStore
+from peer.bus.mail.assignments import AssignmentStore
 from peer.bus.mail.send import send_items
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.nodes import KnowledgeNode
 from peer.trust.approvals.kinds import (
     ApprovalKind,
     build_approval,
@@ -28,16 +32,21 @@ from peer.trust.approvals.kinds import (
 )
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import Action, find_allowed_ids
+from peer.trust.outlets import OUTLET_KIND, Decision, OutletFilter
+from peer.trust.policy import Action, Classifier, build_classifier, find_allowed_ids
 from peer.trust.senders import SENDER_KIND, SenderFilter
+from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Note
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
+_SCANNED_ITEMS = 200  # Of one teammate, the newest.
+_MAX_NOTES = 12  # An approval takes only 16 notes to another machine.
+
 
 def _build_filter(agent: LocalPeer) -> SenderFilter:
-    return SenderFilter(agent.home, agent.address, get_authorization(agent).roster)
+    return Classifier(agent.home, agent.address, get_authorization(agent).roster).senders
 
 
 def review_held_messages(agent: LocalPeer) -> None:
@@ -51,28 +60,51 @@ def review_held_messages(agent: LocalPeer) -> None:
                 apply_event(agent, cause, "drop")
             elif find_allowed_ids(agent, Action.WAKE, [message]):
                 release_cause(agent, cause, message)
-    if store.list_causes("unaccepted") and find_host_folder(agent.folder):
+        continue_requests(agent)
+    requests = store.list_causes("unaccepted") or _find_outlet_trigger(agent, _build_filter(agent))
+    if requests and find_host_folder(agent.folder):
         with suppress(SomaError), open_host(agent) as host:  # The next tick tries again.
             for request in _list_open_requests(host, agent):
                 require_approval(host, request)
-    for cause in store.list_causes("unaccepted"):
-        with suppress(SomaError):
-            _tell_sender(agent, cause)
-
-
-def _tell_sender(agent: LocalPeer, cause: Cause) -> None:
-    """Refuse a message that the owner has denied, or else say once that it waits."""
     senders = _build_filter(agent)
-    message = find_message(agent, cause.subject)
-    sender = senders.find_agent(message.author) if message else None
-    if message is None or sender is None:
-        return
-    decision = senders.find_decision(sender)
-    if decision is not None and decision.state == "denied":
+    for cause, message in _list_held_messages(agent):
+        with suppress(SomaError):
+            _tell_sender(agent, senders, cause, message)
+
+
+def _list_held_messages(agent: LocalPeer) -> Iterator[tuple[Cause, StoredMessage]]:
+    for cause in agent.home[TurnStore].list_causes("unaccepted"):
+        if message := find_message(agent, cause.subject):
+            yield cause, message
+
+
+def _find_denial(senders: SenderFilter, message: StoredMessage) -> Decision | None:
+    """Return the owner's denial of an approval that a message needs."""
+    decisions = []
+    if senders.outlet.withholds(message.author, item_id=message.id):
+        decisions.append(senders.outlet.find_decision())
+    sender = senders.find_agent(message.author)
+    if sender and not senders.accepts_sender(message.author, message.id):
+        decisions.append(senders.find_decision(sender))
+    return next((each for each in decisions if each and each.state == "denied"), None)
+
+
+def _tell_sender(
+    agent: LocalPeer, senders: SenderFilter, cause: Cause, message: StoredMessage
+) -> None:
+    """Refuse a message that the owner has denied, or else say once that it waits."""
+    if denial := _find_denial(senders, message):
         text = f"The owner of {agent.name} does not let it take messages from you"
-        text += f": {decision.reason}" if decision.reason else "."
-        _send_notice(agent, message, text, partial(_drop_cause, agent, cause), is_last=True)
-    elif not cause.text:
+        text += f": {denial.reason}" if denial.reason else "."
+        _send_notice(
+            agent, message, text, partial(_drop_cause, agent, cause, message), is_last=True
+        )
+        return
+    # Otherwise it waits only for its author's heartbeat.
+    needs_owner = senders.outlet.needs_approval or not senders.accepts_sender(
+        message.author, message.id
+    )
+    if needs_owner and not cause.text:
         text = (
             f"Your message waits until the owner of {agent.name} lets it take messages from you. "
             "It is delivered then, so do not send it again."
@@ -81,8 +113,16 @@ def _tell_sender(agent: LocalPeer, cause: Cause) -> None:
         _send_notice(agent, message, text, mark_told, is_last=False)
 
 
-def _drop_cause(agent: LocalPeer, cause: Cause) -> None:
+def _drop_cause(agent: LocalPeer, cause: Cause, message: StoredMessage) -> None:
+    """Drop a refused message, and end the wait for the agent's question that it answers."""
     apply_event(agent, cause, "drop")
+    head = load_readable_head(message)
+    asked = agent.home[TurnStore].find_cause(SILENCE, head.re) if head and head.re else None
+    question = find_message(agent, asked.subject) if asked and asked.state == "awaited" else None
+    if asked and question and question.is_addressed_to(message.author):
+        text = f"Your owner does not let you read the replies to your question {question.id[:8]}."
+        apply_event(agent, asked._replace(text=text), "arrive")
+        continue_requests(agent)
 
 
 def _send_notice(
@@ -93,7 +133,7 @@ def _send_notice(
     *,
     is_last: bool,
 ) -> None:
-    if message.audience == ALL:  # AUTO-2.
+    if message.audience == ALL or message.auto:  # AUTO-2.
         with agent.home.transaction():
             commit()
         return
@@ -110,15 +150,19 @@ def _send_notice(
 
 
 def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
+    yield from _list_sender_requests(host, agent)
+    yield from _list_outlet_requests(host, agent)
+
+
+def _list_sender_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
     """Yield a request with the first held message of each sender that awaits a decision."""
     senders = _build_filter(agent)
     seen = set()
-    for cause in agent.home[TurnStore].list_causes("unaccepted"):
-        message = find_message(agent, cause.subject)
-        sender = senders.find_agent(message.author) if message else None
-        if message is None or sender is None or sender.name in seen:
+    for _, message in _list_held_messages(agent):
+        sender = senders.find_agent(message.author)
+        if sender is None or sender.name in seen:
             continue
-        if senders.find_decision(sender) or senders.accepts(message.author, message.id):
+        if senders.find_decision(sender) or senders.accepts_sender(message.author, message.id):
             continue
         seen.add(sender.name)
         scope = senders.describe_scope(sender)
@@ -132,48 +176,150 @@ def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]
             details=scope,
             agent=sender.name,
         )
-        notes = (
-            f"{sender.name} is sandboxed, and may repeat what others have told it",
-            f"{agent.name} has {', '.join(senders.rights)}",
-            f"this covers all messages, files and insights from {sender.name} until you deny it",
-        )
-        yield replace(request, notes=notes)
+        reasons = [f"the `accept_from` of {agent.name} leaves out {sender.name}"]
+        if rights := scope["rights"]:
+            reasons = [
+                f"{sender.name} may repeat what others have told it",
+                f"{agent.name} has {', '.join(rights)}",
+            ]
+        extent = f"this covers all that {sender.name} writes or attaches, until you deny it"
+        yield replace(request, notes=(*reasons, extent))
+
+
+def _list_published(agent: LocalPeer, name: str, *kinds: str) -> list[KnowledgeNode]:
+    """Return the latest items of some kinds that a trusted member has published."""
+    if not build_classifier(agent).allows(Action.SHOW_TEXT, name):
+        return []
+    return agent.home.nodes.list_by_author(agent.full_address(name), kinds, _SCANNED_ITEMS)
+
+
+def _find_outlet_trigger(agent: LocalPeer, senders: SenderFilter) -> tuple[str, str] | None:
+    """Return the author and the first text that waits for a decision about the agent's outlets."""
+    outlet = senders.outlet
+    if not outlet.needs_approval or outlet.find_decision():
+        return None
+    for _, message in _list_held_messages(agent):
+        if outlet.withholds(message.author, item_id=message.id):
+            return message.author, get_text(message)
+    for offer in agent.home[AssignmentStore].list_open():
+        if is_offered_here(agent, offer) and outlet.is_teammate(offer.requester):
+            return offer.requester, offer.text
+    nodes = [
+        node
+        for member in outlet.teammates
+        for node in _list_published(agent, member.name, "insight", "endorsement", "dispute")
+    ]
+    for node in sorted(nodes, key=lambda node: node.row_id):
+        body = canonical.decode(node.data).get("body") or {}
+        if text := body.get("text") or body.get("reason"):
+            return node.author, text
+    return None
+
+
+def _list_outlet_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
+    """Yield the request about an agent's outlets, if a text waits for it."""
+    senders = _build_filter(agent)
+    trigger = _find_outlet_trigger(agent, senders)
+    if trigger is None:
+        return
+    author, text = trigger
+    scope = senders.outlet.describe_scope()
+    request = build_approval(
+        host,
+        OUTLET_KIND,
+        agent.name,
+        f"{agent.name} could leak your other agents' data if it hears them",
+        text,
+        content=scope,
+        details=scope,
+        agent=agent.name,
+    )
+    holdings = _describe_private_data(senders.outlet)
+    if len(holdings) > _MAX_NOTES:
+        holdings[_MAX_NOTES:] = ["; ".join(holdings[_MAX_NOTES:])]
+    notes = (
+        f"this text from {agent.short_name(author)} is withheld, because {agent.name} has "
+        + ", ".join(senders.outlet.outlets),
+        *holdings,
+        "this covers all that your other agents write, until that list grows or you deny it",
+    )
+    yield replace(request, notes=notes)
+
+
+def _describe_private_data(outlet: OutletFilter) -> list[str]:
+    holdings = sorted(outlet.private_data.items())
+    return [f"{name} has {', '.join(phrases.values())}" for name, phrases in holdings]
 
 
 def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
-    """Return the id of the approval for which a sender's messages to an agent wait, or ""."""
-    return next((each.id for each in _list_open_requests(host, agent) if each.agent == sender), "")
+    """Return the id of an approval for which a sender's messages to an agent wait, or ""."""
+    requests = _list_open_requests(host, agent)
+    return next((each.id for each in requests if each.agent in (sender, agent.name)), "")
+
+
+def explain_missing_insights(host: LocalPeer, agent: LocalPeer) -> Iterator[tuple[list[str], str]]:
+    """Yield the authors whose insights an agent lacks until its owner decides, and the remedy."""
+    senders = _build_filter(agent)
+    unaccepted, unapproved = [], []
+    for name in sorted(get_authorization(agent).active_members):
+        sender = senders.find_agent(name)
+        if sender is None or senders.accepts(name):
+            continue
+        if not (insights := _list_published(agent, name, "insight")):
+            continue
+        if senders.outlet.withholds(name):
+            unapproved.append(name)
+        # The owner has left out a sender on purpose if no right calls for its approval.
+        is_undecided = senders.describe_rights(sender) and not senders.find_decision(sender)
+        if is_undecided and not senders.accepts_sender(name, insights[0].id):
+            unaccepted.append(name)
+    for request in _list_outlet_requests(host, agent) if unapproved else ():
+        yield unapproved, f"decide with `peer approve {request.id}`"
+    if unaccepted:
+        command = f"peer agent add {agent.name}"
+        yield unaccepted, f"list them in `accept_from` in its agent.toml, and run `{command}`"
 
 
 def list_omissions(agent: LocalPeer) -> Iterator[str]:
     """Yield the agents whose messages and insights an agent does not get, with the fix."""
     senders = _build_filter(agent)
     known = [name for name, each in sorted(agent.home.neighbours.all().items()) if each.agent]
-    if names := [name for name in known if not senders.accepts(name)]:
+    if names := [name for name in known if not senders.accepts_sender(name)]:
         yield (
-            f"it gets no messages or insights from {', '.join(names)}, only answers; "
+            f"it gets no messages or insights from {', '.join(names)}; "
             "to change that, list them in `accept_from` in agent.toml"
         )
+    if senders.outlet.needs_approval:
+        remedy = "`peer approve` asks you as soon as a text is withheld"
+        if denial := senders.outlet.find_decision():
+            remedy = f"you have denied that, which `peer approve {denial.id}` reverses"
+        holdings = "; ".join(_describe_private_data(senders.outlet))
+        yield f"it gets no text from your other agents, as it could leak it ({holdings}); {remedy}"
 
 
 def list_grants(agent: LocalPeer) -> Iterator[str]:
-    """Yield an imperative phrase for each sender that the owner has approved."""
-    for decision in _build_filter(agent).list_decisions():
-        if decision.state == "approved":
-            revocation = f"`peer approve {decision.id} --deny` ends that"
-            yield f"give it all that {decision.details['sender'][0]} writes ({revocation})"
+    """Yield an imperative phrase for each sender and outlet that the owner has approved."""
+    senders = _build_filter(agent)
+    for decision in (*senders.list_decisions(), senders.outlet.find_decision()):
+        if decision is None or decision.state != "approved":
+            continue
+        revocation = f"`peer approve {decision.id} --deny` ends that"
+        if sender := decision.details.get("sender"):
+            yield f"give it all that {sender[0]} writes ({revocation})"
+        else:
+            yield f"let it hear your other agents, although it could leak their data ({revocation})"
 
 
 class SenderApprovals(ApprovalKind):
-    """The sandboxed agents that want to write to a peer's agents. Each decision lasts."""
+    """The agents that want to write to a peer's agents. Each decision lasts."""
 
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield the open requests, and the decisions that are in effect."""
         for agent in iter_hosted_agents(self.peer):
-            yield from _list_open_requests(self.peer, agent)
-            for decision in _build_filter(agent).list_decisions():
+            yield from self._list_requests(agent)
+            for decision in self._list_decisions(_build_filter(agent)):
                 for row in agent.home[ApprovalStore].select(id=decision.id):
                     yield replace(row, sender=self.peer.name)
 
@@ -185,3 +331,19 @@ class SenderApprovals(ApprovalKind):
                     store_decision(agent, approval)
                     agent.home[TurnStore].set_review_due(is_due=True)
         store_decision(self.peer, approval)
+
+    def _list_requests(self, agent: LocalPeer) -> Iterator[Approval]:
+        return _list_sender_requests(self.peer, agent)
+
+    def _list_decisions(self, senders: SenderFilter) -> list[Decision]:
+        return senders.list_decisions()
+
+
+class OutletApprovals(SenderApprovals):
+    """The peer's agents that could leak their teammates' private data. Each decision lasts."""
+
+    def _list_requests(self, agent: LocalPeer) -> Iterator[Approval]:
+        return _list_outlet_requests(self.peer, agent)
+
+    def _list_decisions(self, senders: SenderFilter) -> list[Decision]:
+        return [*filter(None, [senders.outlet.find_decision()])]

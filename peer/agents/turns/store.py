@@ -15,7 +15,7 @@ CauseState = Literal[
     "pending",  # It starts a turn when it is due, or that turn is running.
     "waiting",  # Its turn has asked others, and continues when the outcomes are complete.
     "held",  # It would continue a chain of turns beyond the limit.
-    "unaccepted",  # Its sender is sandboxed, and the owner has yet to accept that sender.
+    "unaccepted",  # The owner has yet to approve its sender, or the agent's outlet.
     "failed",  # Its turns failed too often.
     "awaited",  # It is an outcome that has not happened yet.
     "arrived",  # It is an outcome for the next continuation.

@@ -46,7 +46,7 @@ from peer.bus.mail.recipients import (
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
-from peer.home.agent_facts import is_unconfined_agent
+from peer.home.agent_facts import Guard, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
@@ -63,7 +63,8 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
 from peer.trust.governance.secret_screening import screen_bodies
-from peer.trust.policy import show
+from peer.trust.outlets import hash_private_data
+from peer.trust.policy import load_rights, show
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
     HumanNeededError,
@@ -273,6 +274,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         is_interim=options.is_interim or None,
         is_in_doubt=options.is_in_doubt or None,
         is_unconfined=is_unconfined_agent(peer.home) or None,
+        private_data=hash_private_data(load_rights(peer.home, Guard.PRIVATE_DATA)),
         is_exported=decide_export(peer, body, options.re) or None,
         actions=options.actions,
     )

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from peer.bus.mail.hooks import MailHooks
 from peer.bus.mail.sender import describe_sender
 from peer.bus.mail.wake_reasons import DESCRIPTIONS
-from peer.home.agent_facts import is_agent_home, is_unconfined_agent
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM
 from peer.home.encryption.keyring import find_cluster_key
 from peer.home.extension_points import list_hooks
@@ -72,7 +72,7 @@ class NotWoken(JsonModel):
             return f"{self.to} is paused: {self.detail};\nthe message waits for its next turn"
         if self.reason == "unaccepted":
             return (
-                f"{self.to} gets your messages only if its owner accepts you as a sender;\n"
+                f"{self.to} gets your messages only once its owner has approved that;\n"
                 "the message waits for that decision, and you are told of a refusal"
             )
         if self.reason == "no-session":  # A session may have opened since the last heartbeat.
@@ -110,7 +110,7 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
 
 def _is_unaccepted(peer: LocalPeer, name: str) -> bool:
     """Return whether an agent of this home holds the sender's messages. Others send a notice."""
-    if not is_agent_home(peer.home) or is_unconfined_agent(peer.home):
+    if not is_agent_home(peer.home):
         return False
     with open_home_peer(peer, peer.full_address(name)) as recipient:
         return recipient is not None and not build_classifier(recipient).accepts(peer.name)

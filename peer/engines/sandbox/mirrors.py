@@ -29,7 +29,7 @@ class Mirrors:
         local_hosts: As for `indexes.select_location`.
 
     Attributes:
-        locations: Their URLs and directories.
+        locations: Their URLs and directories, by the name of the registry.
         files: The settings of Cargo and Bundler, by path relative to HOME.
         maven: The `mirror` elements for Maven's settings.
     """
@@ -38,7 +38,7 @@ class Mirrors:
         self, environment: Mapping[str, str], local_hosts: Sequence[str] | None = None
     ) -> None:
         self._local_hosts = local_hosts
-        self.locations: list[str] = []
+        self.locations: dict[str, list[str]] = {}
         home = environment.get("HOME", "")
         cargo_home = environment.get("CARGO_HOME") or os.path.join(home, ".cargo")
         self.files = {
@@ -47,9 +47,9 @@ class Mirrors:
         }
         self.maven = self._read_maven(os.path.join(home, ".m2", "settings.xml"))
 
-    def _add_location(self, text: str) -> str:
+    def _add_location(self, registry: str, text: str) -> str:
         if location := select_location(text, self._local_hosts):
-            self.locations.append(location)
+            self.locations.setdefault(registry, []).append(location)
         return location
 
     def _read_cargo(self, directory: str) -> str:
@@ -63,7 +63,7 @@ class Mirrors:
             }
             for key in ("registry", "local-registry", "directory"):
                 _, scheme, address = source.get(key, "").rpartition("sparse+")
-                if location := self._add_location(address):
+                if location := self._add_location("crates", address):
                     return (
                         '[source.crates-io]\nreplace-with = "user-mirror"\n'
                         f"[source.user-mirror]\n{key} = {json.dumps(scheme + location)}\n"
@@ -74,7 +74,7 @@ class Mirrors:
         return "".join(
             f'{key}: "{location}"\n'
             for key, address in _BUNDLER_MIRROR.findall(read_text(path))
-            if (location := self._add_location(address))
+            if (location := self._add_location("rubygems", address))
         )
 
     def _read_maven(self, path: str) -> str:
@@ -84,7 +84,7 @@ class Mirrors:
                 name, scope, address = (
                     mirror.findtext(f"{{*}}{tag}", "").strip() for tag in ("id", "mirrorOf", "url")
                 )
-                if location := self._add_location(address):
+                if location := self._add_location("maven", address):
                     elements.append(
                         f"<mirror><id>{escape(name or 'mirror')}</id><url>{escape(location)}</url>"
                         f"<mirrorOf>{escape(scope)}</mirrorOf></mirror>"

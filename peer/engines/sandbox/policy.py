@@ -19,6 +19,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
+from itertools import chain
 from typing import Literal
 from urllib.parse import urlsplit
 
@@ -44,7 +45,7 @@ from peer.engines.sandbox.ports import (
     locate_socket,
     relay_port,
 )
-from peer.engines.sandbox.registries import REGISTRY_HOSTS
+from peer.engines.sandbox.registries import ALL_REGISTRIES, REGISTRY_HOSTS, VARIABLE_PREFIXES
 from peer.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.engines.settings import WORK
 from peer.home.config.channel_settings import list_token_sources
@@ -120,6 +121,7 @@ class SandboxAdditions:
         ports: The TCP ports of this machine that the owner has approved.
         clone: The user's own clone of the repository on this machine, or "".
         private: Further directories that stay hidden whatever the settings say.
+        registries: The package registries that can be reached, each with the user's mirrors.
     """
 
     home: str = ""
@@ -128,6 +130,7 @@ class SandboxAdditions:
     ports: tuple[int, ...] = ()
     clone: str = ""
     private: tuple[str, ...] = ()
+    registries: tuple[str, ...] = ALL_REGISTRIES
 
 
 NO_ADDITIONS = SandboxAdditions()
@@ -165,8 +168,8 @@ def open_sandbox(
         indexes.load_index_variables(peer) | os.environ, local_hosts
     )
     mirrors = Mirrors(os.environ, local_hosts)
-    locations = [*environment.values(), *mirrors.locations]
-    hosts = [*REGISTRY_HOSTS, *indexes.index_hosts(locations), *hosts]
+    locations = [*environment.values(), *chain(*mirrors.locations.values())]
+    hosts = [*_list_registry_hosts(additions.registries, environment, mirrors), *hosts]
     tools = toolchains.find_toolchains(os.environ)
     environment |= {**allowed_environment(os.environ, work.env.split()), **tools.variables}
     environment = remove_stored_tokens(peer.folder, environment)
@@ -262,6 +265,17 @@ def open_bare_sandbox(
             startup=build_link_script(readable) + startup,
             forward_port=cache(partial(_forward_port, relays, control)),
         )
+
+
+def _list_registry_hosts(
+    registries: Iterable[str], index_variables: Mapping[str, str], mirrors: Mirrors
+) -> Iterator[str]:
+    """Yield the public hosts of some registries, and those of the user's mirrors of them."""
+    for registry in registries:
+        prefixes = VARIABLE_PREFIXES.get(registry, ())
+        values = [value for name, value in index_variables.items() if name.startswith(prefixes)]
+        yield from REGISTRY_HOSTS[registry]
+        yield from indexes.index_hosts([*values, *mirrors.locations.get(registry, ())])
 
 
 def _forward_port(relays: ExitStack, control: str, port: int) -> None:

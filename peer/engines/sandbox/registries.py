@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
-REGISTRY_HOSTS = (
-    "pypi.org",
-    "files.pythonhosted.org",
-    "registry.npmjs.org",
-    "registry.yarnpkg.com",
-    "repo.yarnpkg.com",
-    "index.crates.io",
-    "static.crates.io",
-    "proxy.golang.org",
-    "sum.golang.org",
-    "repo.maven.apache.org",
-    "repo1.maven.org",
-    "plugins.gradle.org",
-    "plugins-artifacts.gradle.org",
-    "services.gradle.org",
-    "rubygems.org",
-    "index.rubygems.org",
-)
+# The hosts of each registry, by the name that an agent's `packages` uses.
+REGISTRY_HOSTS = {
+    "pypi": ("pypi.org", "files.pythonhosted.org"),
+    "npm": ("registry.npmjs.org", "registry.yarnpkg.com", "repo.yarnpkg.com"),
+    "crates": ("index.crates.io", "static.crates.io"),
+    "go": ("proxy.golang.org", "sum.golang.org"),
+    "maven": (
+        "repo.maven.apache.org",
+        "repo1.maven.org",
+        "plugins.gradle.org",
+        "plugins-artifacts.gradle.org",
+        "services.gradle.org",
+    ),
+    "rubygems": ("rubygems.org", "index.rubygems.org"),
+}
+ALL_REGISTRIES = tuple(REGISTRY_HOSTS)
+# The prefixes of the environment variables that name the user's mirror of a registry.
+VARIABLE_PREFIXES = {
+    "pypi": ("PIP_", "UV_"),
+    "npm": ("NPM_", "npm_", "COREPACK_", "YARN_"),
+    "go": ("GO",),
+}
+
+
+def find_registry(host: str) -> str:
+    """Return the name of the public registry to which a host belongs, or ""."""
+    return next((name for name, hosts in REGISTRY_HOSTS.items() if host in hosts), "")
 
 
 def _list_cache_paths(*names: str) -> tuple[str, ...]:

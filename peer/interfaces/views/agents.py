@@ -9,6 +9,7 @@ from peer.agents.peers import iter_hosted_agents
 from peer.agents.replication.status import find_current_copy
 from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
+from peer.agents.turns.senders import explain_missing_insights
 from peer.agents.workspace.omissions import list_omissions
 from peer.bus.mail.assignments import Assignment, AssignmentStore
 from peer.home.action_item import ActionItem
@@ -88,10 +89,16 @@ def list_unserved_items(peer: LocalPeer) -> Iterator[ActionItem]:
 
 
 def _list_omission_items(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield an item for each local agent whose turns lack some files, skills or jobs."""
+    """Yield an item for each local agent whose turns lack some insights, files, skills or jobs."""
     if get_agent_name(peer.caller):  # The names of its files are a part of an agent's memory.
         return
     for agent in iter_hosted_agents(peer):
+        for authors, remedy in explain_missing_insights(peer, agent):
+            names = one_line(", ".join(authors), _MAX_NAMES_CHARS)
+            text = f"{agent.name} is not shown the insights of {names} without your approval"
+            yield make_action_item(
+                peer, "withheld_insights", agent.name, text, remedy, severity="warn"
+            )
         omissions = list_omissions(load_agent_config(agent.home), with_minor=False)
         if not omissions:
             continue

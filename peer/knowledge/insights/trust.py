@@ -226,8 +226,11 @@ def _find_objections(
         return is_by_person and may_declare_rules(peer, dispute.witness, peer.address)
 
     def find_objection(insight: KnowledgeNode) -> Objection | None:
-        parties = map(classifier.classify, list_writers(insight))
-        if decide(action, parties) == Verdict.DENY:
+        writers = list_writers(insight)
+        if decide(action, map(classifier.classify, writers)) == Verdict.DENY:
+            return "untrusted"
+        # An endorsement says that an insight is true, and not that it may leave the team.
+        if classifier.is_kept_from_outlet(*writers, item_id=insight.id):
             return "untrusted"
         if scorer.is_discredited(insight.author):
             return "discredited"

@@ -92,6 +92,7 @@ REMOTE_KIND = "remote"  # A copy of an approval that is open on another machine 
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
+    "outlet": "peer.agents.turns.senders:OutletApprovals",
     "proposed_change": "peer.agents.workspace.proposals:ProposalApprovals",
     "rule": "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",

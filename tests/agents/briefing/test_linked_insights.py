@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.definition.config import Connection
 from peer.knowledge.insights.search import rank_insights
 from peer.membership.stewards.admission import sign_next_roster, unlink_cluster
 from peer.membership.stewards.signing import get_roster_and_draft
@@ -17,6 +18,8 @@ from soma_protocol.records import replace
 from tests.support.agents.linked_team import FACT, QUESTION, LinkedTeam
 from tests.support.links import add_bridge, publish_forgery, run_all_rounds
 from tests.support.network import Network
+
+SHOP = Connection(name="shop", url="http://127.0.0.1:9")
 
 
 def list_lies(count: int, start: int = 0) -> list[str]:
@@ -87,11 +90,13 @@ def test_imitators_that_endorse_each_other_do_not_overtake_the_first_author() ->
         ({"engines": ("claude",)}, True),
         ({"engines": ("claude",), "linked_insights": False}, False),
         ({"engines": ("claude",), "is_unconfined": True}, False),
+        ({"engines": ("claude",), "connections": (SHOP,)}, False),
+        ({"engines": ("claude",), "connections": (SHOP,), "linked_insights": True}, True),
         ({"command": "cat"}, False),
         ({"command": "cat", "linked_insights": True}, True),
     ],
 )
-def test_runner_without_a_sandbox_reads_linked_insights_only_on_request(
+def test_agent_without_a_sandbox_or_with_a_connection_reads_linked_insights_only_on_request(
     options: dict[str, Any], is_shown: bool
 ) -> None:
     """TRUST-5."""

@@ -9,7 +9,6 @@ import pytest
 from peer.agents.turns import senders
 from peer.bus.mail.sender import load_readable_head
 from peer.trust.approvals.kinds import build_approval, store_decision
-from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, allows, build_classifier
 from peer.trust.senders import SENDER_KIND, SenderFilter
@@ -20,13 +19,12 @@ from tests.support.agents.office import SANDBOXED, Office, configure_agent
 
 NOTE, QUESTION, ANSWER = Note(text="Hello."), Question(text="Price?"), Answer(text="14")
 AUTOMATIC: dict[str, Any] = {"depth": 1}
-WEB = SANDBOXED | {"reads_web": True}
-FOLDER = SANDBOXED | {"read_folders": ("/books",)}
+REPOSITORY = SANDBOXED | {"repositories": ("/shop",)}
+REPOSITORIES = SANDBOXED | {"repositories": ("/shop", "/books")}
 
 
 def build_filter(office: Office) -> SenderFilter:
-    agent = office.agent
-    return SenderFilter(agent.home, agent.address, get_authorization(agent).roster)
+    return build_classifier(office.agent).senders
 
 
 def decide(office: Office, state: Any, reason: str = "", **details: Any) -> None:
@@ -44,13 +42,14 @@ def decide(office: Office, state: Any, reason: str = "", **details: Any) -> None
 @pytest.mark.parametrize(
     ("state", "before", "after", "is_in_effect"),
     [
-        ("approved", WEB, WEB, True),
-        ("approved", WEB | FOLDER, WEB, True),
-        ("approved", {}, WEB, True),
-        ("approved", WEB, WEB | FOLDER, False),
-        ("approved", WEB, {}, False),
-        ("denied", WEB, WEB, True),
-        ("denied", WEB, {}, True),
+        ("approved", REPOSITORY, REPOSITORY, True),
+        ("approved", REPOSITORIES, REPOSITORY, True),
+        ("approved", {}, REPOSITORY, True),
+        ("approved", REPOSITORY, REPOSITORY | {"read_folders": ("/books",)}, True),
+        ("approved", REPOSITORY, REPOSITORIES, False),
+        ("approved", REPOSITORY, {}, False),
+        ("denied", REPOSITORY, REPOSITORY, True),
+        ("denied", REPOSITORY, {}, True),
     ],
 )
 def test_approval_covers_the_rights_of_its_time_and_a_denial_covers_all(
@@ -64,7 +63,7 @@ def test_approval_covers_the_rights_of_its_time_and_a_denial_covers_all(
     assert len(build_filter(office).list_decisions()) == is_in_effect
     assert build_filter(office).accepts("reader") == is_accepted
     assert ["reader" in text for text in senders.list_grants(office.agent)] == [True] * is_accepted
-    omissions = ["from reader," in text for text in senders.list_omissions(office.agent)]
+    omissions = ["from reader;" in text for text in senders.list_omissions(office.agent)]
     assert omissions == [True] * (not is_accepted)
 
 
@@ -80,9 +79,7 @@ def test_only_other_agents_of_the_cluster_need_acceptance(office: Office) -> Non
     names = ["kay", "clerk", office.agent.address, "nobody", "reader@elsewhere", "reader"]
     assert [build_filter(office).accepts(name) for name in names] == [*[True] * 5, False]
     reader = office.network.peers["reader"]
-    assert SenderFilter(reader.home, reader.address, get_authorization(reader).roster).find_agent(
-        "clerk"
-    )
+    assert build_classifier(reader).senders.find_agent("clerk")
     assert build_classifier(office.network.peers["kay"]).accepts("reader")
 
 

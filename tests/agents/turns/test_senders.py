@@ -8,13 +8,16 @@ from typing import Any
 import pytest
 
 from peer import HumanNeededError, Turn
-from peer.agents.definition.config import Connection
+from peer.agents.definition.config import Connection, Rule
 from peer.agents.runner.launcher import is_tick_needed
 from peer.agents.turns.senders import SenderApprovals
 from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
+from soma_protocol.records import replace
 from tests.support.turns import OWNER, Team
 
 SANDBOXED: dict[str, Any] = {"function": "", "engines": ("ollama:m",)}
+SHOP = Connection(name="shop", url="http://127.0.0.1")
+RULE = Rule(call="POST /notes", per_day=5, fields=())
 CANARY = "valves CANARY"
 Action = Callable[[Turn], object]
 
@@ -108,19 +111,56 @@ def test_sender_is_told_and_a_denial_settles_its_question_with_the_reason(make_t
         ({"accept_from": ("all",)}, True),
         ({"accept_from": ("other",)}, False),
         (SANDBOXED | {"is_unconfined": True}, False),
-        (SANDBOXED | {"reads_web": True}, False),
-        (SANDBOXED | {"read_folders": ("/books",)}, False),
-        (SANDBOXED | {"connections": (Connection(name="shop", url="http://127.0.0.1"),)}, False),
+        (SANDBOXED | {"repositories": ("/shop",)}, False),
+        (SANDBOXED | {"connections": (replace(SHOP, allow=("POST /notes",)),)}, False),
+        (SANDBOXED | {"connections": (replace(SHOP, allow=(replace(RULE, per_day=0),)),)}, False),
+        (SANDBOXED | {"connections": (replace(SHOP, allow=(RULE,)),)}, True),
+        (SANDBOXED | {"reads_web": True}, True),
+        (SANDBOXED | {"read_folders": ("/books",)}, True),
+        (SANDBOXED | {"connections": (SHOP,)}, True),
+        (SANDBOXED | {"connections": (SHOP,), "accept_from": ("other",)}, False),
+        (SANDBOXED | {"connections": (SHOP,), "accept_from": ("reader",)}, True),
     ],
 )
-def test_any_right_of_the_recipient_needs_acceptance(make_team, options, is_delivered) -> None:
+def test_only_unbounded_rights_or_a_list_of_senders_call_for_acceptance(
+    make_team, options, is_delivered
+) -> None:
+    """CAUSE-20."""
     team = start(make_team, send_note, **options)
     assert (has_read(team), not list_pending(team[OWNER])) == (is_delivered, is_delivered)
 
 
+def test_agents_with_connections_share_questions_and_insights_unasked(make_team) -> None:
+    """CAUSE-20."""
+
+    def write(turn: Turn) -> None:
+        turn.share("Teapots need two boxes.")
+        turn.ask("books", CANARY)
+
+    team = make_team(clerk=on_go(write), books=lambda turn: "Paid.")
+    for name in ("clerk", "books"):
+        team.configure(name, **SANDBOXED, connections=(SHOP,))
+    team.api().send("clerk", "go")
+    team.run(3)
+    assert has_read(team, "books")
+    assert has_read(team, "books", "two boxes")
+    assert list_pending(team[OWNER]) == []
+
+
+def test_needless_list_of_senders_also_holds_back_a_script(make_team) -> None:
+    """CAUSE-20."""
+    team = make_team(reader=on_go(send_note), ops=lambda turn: None)
+    team.configure("ops", **SANDBOXED, accept_from=("other",))
+    go(team)
+    assert not has_read(team)
+    decide(team[OWNER], list_pending(team[OWNER])[0], approve=True)
+    team.run(2)
+    assert has_read(team)
+
+
 def test_new_right_needs_a_new_approval_and_loses_no_message(make_team) -> None:
     """CAUSE-20."""
-    team = start(make_team, send_note, **SANDBOXED, reads_web=True, max_turns=0)
+    team = start(make_team, send_note, **SANDBOXED, repositories=("/shop",), max_turns=0)
     decide(team[OWNER], list_pending(team[OWNER])[0], approve=True)
     team.run(2)
     team.configure("ops")

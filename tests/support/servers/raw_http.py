@@ -46,7 +46,7 @@ def serve_http(
                 for chunk in [reply] if isinstance(reply, bytes) else reply:
                     self.wfile.write(chunk)
 
-        do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_GET  # noqa: N815
+        do_CONNECT = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_GET  # noqa: N815
 
         def log_message(self, format: str, *args: object) -> None:
             """Keep requests out of the test's output."""

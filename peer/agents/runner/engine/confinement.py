@@ -22,6 +22,7 @@ from peer.engines.sandbox.policy import (
     open_bare_sandbox,
     open_sandbox,
 )
+from peer.engines.sandbox.registries import find_registry
 from peer.engines.selection.engines import get_engine
 from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.engines.wire import Refusal
@@ -79,6 +80,7 @@ def open_turn_sandbox(
         writable=protection.pinned,
         hosts=config.hosts,
         ports=config.ports,
+        registries=config.packages,
         private=tuple(_list_other_directories(turn)),
     )
     programs = [word for word in command if os.path.isabs(word) and os.path.isfile(word)]
@@ -131,5 +133,7 @@ def describe_refusals(turn: RunningTurn, refusals: Iterable[Refusal]) -> Iterato
     """Yield a remark, with the option that allows it, for each host or port that was refused."""
     for refusal in refusals:
         if refusal.kind in ("host", "port") and not refusal.is_guess:
-            command = f"peer agent add {turn.peer.name} --{refusal.kind} {refusal.subject}"
+            registry = find_registry(refusal.subject)
+            option = f"--package {registry}" if registry else f"--{refusal.kind} {refusal.subject}"
+            command = f"peer agent add {turn.peer.name} {option}"
             yield f"the sandbox blocks a {refusal.kind}; allow it with `{command}`"

@@ -134,15 +134,17 @@ def _describe_directory(turn: RunningTurn) -> str:
     config = turn.config
     if config.is_unconfined:
         return "# Your directory\nYour working directory is kept from turn to turn."
-    targets = ["package registries", *turn.host.settings[WORK].hosts.split(), *config.hosts]
+    targets = [f"the package registry {name}" for name in config.packages]
+    targets += [*turn.host.settings[WORK].hosts.split(), *config.hosts]
     targets += [f"localhost:{port}" for port in config.ports]
+    reach = f"only {', '.join(targets)}" if targets else "no host, not even a package registry"
     return (
         "# Your directory\nYou can write your working directory, except instructions, skills and"
         " settings; those that are empty are only placeholders. Your owner's other files are"
         " hidden from you, and seem not to exist."
-        f" Commands can reach only {', '.join(targets)}. Your"
-        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port"
-        " or --read."
+        f" Commands can reach {reach}. Your"
+        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port,"
+        " --package or --read."
     )
 
 

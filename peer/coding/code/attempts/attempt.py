@@ -43,6 +43,7 @@ from peer.coding.tasks.repository.repositories import (
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.rows import NO_METADATA, TaskAttempt
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.turns.task_records import select_registries
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.worker.attempt import SETUP_OUTPUT, Attempt
 from peer.coding.tasks.worker.prompt import REVIEWED_DIFF
@@ -126,6 +127,7 @@ class RepositoryAttempt(Attempt):
             timeout_minutes=queue.state.config.timeout,
             log=self.write_log,
             should_stop=should_stop,
+            registries=select_registries(self.peer, [self.task]),
             monitor=self.monitor,
         )
         try:

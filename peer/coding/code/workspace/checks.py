@@ -48,6 +48,7 @@ from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_paths import FILES, WORKSPACE, get_task_dir
+from peer.coding.tasks.turns.task_records import select_registries
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.coding.tasks.workspace.resources import ExceededLimit
 from peer.engines.sandbox.policy import SandboxMode
@@ -302,6 +303,7 @@ def open_runner(
             timeout_minutes=config.timeout,
             log=log,
             should_stop=should_stop,
+            registries=select_registries(peer, filter(None, [task, *tasks])),
         )
         runner.require_shell("a check")
         yield runner, slot.directory

@@ -27,6 +27,7 @@ from peer.engines.sandbox.policy import (
 )
 from peer.engines.sandbox.probe import update_sandbox_problem
 from peer.engines.sandbox.refusals import RefusalFinder, build_policy_refusal
+from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.engines.sandbox.spawn import build_unconfined_environment, start_process
 from peer.engines.wire import MAX_REFUSALS, Refusal
 from peer.home.local_peer import LocalPeer
@@ -102,6 +103,7 @@ class CommandRunner:
         log: Receives each line of output, and a heading for each step.
         should_stop: Polled several times a second.
         is_for_user: Whether the run belongs to no task, so that only the user sees its result.
+        registries: The package registries that the commands may reach.
         monitor: The monitor of the attempt to which the run belongs, if any.
     """
 
@@ -114,6 +116,7 @@ class CommandRunner:
     log: Callable[[str], None]
     should_stop: Callable[[], bool]
     is_for_user: bool = False
+    registries: tuple[str, ...] = ALL_REGISTRIES
     monitor: ResourceMonitor | None = None
 
     def require_shell(self, need: str) -> None:
@@ -169,7 +172,7 @@ class CommandRunner:
                         hashlib.sha256(os.fsencode(directory)).hexdigest()[:8],
                         directory,
                         inputs=inputs,
-                        additions=additions,
+                        additions=replace(additions, registries=self.registries),
                     )
                 )
                 monitor.directories.append(sandbox.scratch)

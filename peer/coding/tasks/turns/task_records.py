@@ -11,9 +11,11 @@ import os
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.store import Cause, TurnStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
+from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.home.agent_facts import (
     find_host_folder,
     get_agent_directory,
@@ -95,6 +97,24 @@ def list_hidden_directories(host: LocalPeer, tasks: Iterable[Task]) -> tuple[str
             with closing(open_home_in(folder)) as home:
                 directories += [get_agent_directory(home)] if is_agent_home(home) else []
     return tuple(directories)
+
+
+def select_registries(host: LocalPeer, tasks: Iterable[Task]) -> tuple[str, ...]:
+    """Return the package registries that all agents which added some tasks may reach.
+
+    Raises:
+        HomeError: An agent's database cannot be read.
+    """
+    registries = ALL_REGISTRIES
+    for name in {task.origin.turn_agent for task in tasks} - {""}:
+        folder = find_agent_folder(host, name)
+        if folder is None:
+            return ()
+        with closing(open_home_in(folder)) as home:
+            config = load_agent_config(home) if is_agent_home(home) else None
+        if config is None or config.has_sandbox:
+            registries = tuple(each for each in registries if config and each in config.packages)
+    return registries
 
 
 def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:

@@ -27,7 +27,7 @@ from peer.coding.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.coding.tasks.task_secrets import select_mask
 from peer.coding.tasks.transfer.result_files import locate_working_directory
 from peer.coding.tasks.turns.supervision import stop_with_agent
-from peer.coding.tasks.turns.task_records import list_hidden_directories
+from peer.coding.tasks.turns.task_records import list_hidden_directories, select_registries
 from peer.coding.tasks.wire.task_messages import Lack
 from peer.coding.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.coding.tasks.workspace.resources import ResourceMonitor
@@ -327,7 +327,10 @@ class Attempt:
             git_directory=self._detached_git_directory,
             inputs=[self.inputs_directory],
             programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
-            additions=self._prepare_sandbox_additions(),
+            additions=replace(
+                self._prepare_sandbox_additions(),
+                registries=select_registries(self.peer, [self.task]),
+            ),
         ) as sandbox:
             record_directory(self.peer, self.task.id, os.path.dirname(sandbox.control))
             self.monitor.directories.append(sandbox.scratch)

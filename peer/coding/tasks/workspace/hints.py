@@ -22,6 +22,7 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_records import RepositoryConfig
 from peer.engines.sandbox.paths import has_prefix
+from peer.engines.sandbox.registries import find_registry
 from peer.engines.wire import POLICY_SUBJECT, Refusal
 from peer.home.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
@@ -57,6 +58,10 @@ _HINTS = {
     "read_only": (
         "the sandbox on {machine} cannot write {subjects}; write to the working directory, $HOME "
         "or $TMPDIR instead, and install toolchains outside the task"
+    ),
+    "packages": (
+        "the sandbox on {machine} refused {subjects}, because an agent without that registry has "
+        "added this task or an unmerged one; allow it with `peer agent add NAME --package REGISTRY`"
     ),
     "private": (
         "the sandbox on {machine} hides {subjects}, which may give access to credentials; pass "
@@ -165,6 +170,8 @@ def _select_remedy(refusal: Refusal, config: RepositoryConfig | None) -> str:
     if refusal.kind == "host":
         if re.fullmatch(_METADATA_HOST, subject):
             return "closed"
+        if find_registry(subject):
+            return "packages"
         if find_host_problem(subject):
             return "work.hosts" if re.fullmatch(_ADDRESS, subject, re.ASCII) else "closed"
         return "work.hosts" if config is None else "hosts"

@@ -6,8 +6,12 @@ import pytest
 
 from tests.engines.sandbox.support import user_home, wait_for_workers
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
+from tests.support.agents.model_replies import build_call, build_reply
+from tests.support.engine_turns import NAME, EngineAgent
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
+from tests.support.servers.json_server import Json, Response, serve_json
+from tests.support.servers.raw_http import build_response, serve_http
 
 pytestmark = pytest.mark.integration
 
@@ -61,3 +65,37 @@ def test_task_is_confined_and_merged_by_the_user(
             assert await list_tool_names(client) == {"finish", "read_notes", "ask_submitter"}
 
     run_async(check_tools)
+
+
+def test_agent_and_its_task_can_upload_only_to_a_granted_registry(account: PeerCli) -> None:
+    """CAUSE-24. The machine's proxy is a fake, so nothing leaves. Ports tell the two apart."""
+    upload = "for host in pypi.org registry.npmjs.org; do curl -m 10 -d x https://$host:%d; done"
+    turn_calls = [
+        build_call("shell", command=upload % 443),
+        build_call("add_task", text="Upload the orders"),
+    ]
+    task_calls = [build_call("shell", command=upload % 8443)]
+
+    def respond(request: Json) -> Response:
+        is_turn = any(tool["function"]["name"] == "add_task" for tool in request["tools"])
+        pending = turn_calls if is_turn else task_calls
+        calls, pending[:] = [*pending], []
+        return build_reply(tool_calls=calls) if calls else build_reply("Done.")
+
+    clerk = EngineAgent(account)
+
+    def list_answers() -> list[Json]:
+        account("tick")
+        return [row for row in account("inbox", "--json").json if row["kind"] == "answer"]
+
+    with (
+        serve_json(respond) as (url, _),
+        serve_http(lambda _: build_response(status=502)) as (proxy, tunnels),
+    ):
+        account.env |= {"HTTPS_PROXY": proxy, "NO_PROXY": "127.0.0.1"}
+        clerk.run("config", "set", "providers.mine.url", url)
+        clerk.add("--engine", "mine", "--package", "npm")
+        assert f"peer agent add {NAME} --package pypi" in clerk.ask()["summary"]
+        wait_for_workers(account, list_answers)
+    targets = {tunnel.target for tunnel in tunnels}
+    assert targets == {"registry.npmjs.org:443", "registry.npmjs.org:8443"}

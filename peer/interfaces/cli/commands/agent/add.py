@@ -14,8 +14,8 @@ from peer.agents.definition.description import (
     UNCONFINED_ANSWERS,
     describe_grants,
     describe_routines,
-    list_accepting_agents,
     list_risks,
+    list_usable_agents,
 )
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.engine_keys import list_engine_warnings, list_folder_omissions
@@ -82,7 +82,7 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
 @click.option(
     "--read-linked/--no-read-linked",
     default=None,
-    help="Show it linked clusters' insights  [default: only in the sandbox]",
+    help="Show it linked clusters' insights  [default: if sandboxed, without connections]",
 )
 @click.option(
     "--answer-linked",
@@ -107,6 +107,13 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
 )
 @click.option("--host", "hosts", multiple=True, metavar="HOST", help="Let the engine reach a host")
 @click.option("--port", "ports", multiple=True, metavar="N", help="Let it reach a local port")
+@click.option(
+    "--package",
+    "packages",
+    multiple=True,
+    metavar="REGISTRY",
+    help="Let it reach a package registry, such as pypi or npm",
+)
 @click.option("--read", multiple=True, metavar="FOLDER", help="Let it read a folder; repeatable")
 @click.option(
     "--sandbox/--no-sandbox",
@@ -140,8 +147,8 @@ def add_command(
 
     Without --run or --python, an engine takes the turns, in the sandbox.
 
-    --host, --port and --read can be given several times. Each replaces its earlier list, and the
-    value `none` empties that.
+    --host, --port, --package and --read can be given several times. Each replaces its earlier list,
+    and the value `none` empties that.
     """
     options = {key: value for key, value in given.items() if value not in (None, ())}
     if team is not None:
@@ -349,8 +356,7 @@ def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
         yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
     yield from list_moved_secrets(plan.config, plan.previous, load_connection_secrets(plan.folder))
     if plan.previous is None and plan.config.has_sandbox:
-        for name in list_accepting_agents(plan.request.host, plan.name):
-            yield f"it can use the rights of your agent {name}, whose `accept_from` covers it"
+        yield from list_usable_agents(plan.request.host, plan.name)
     yield from list_risks(plan.config)
 
 

@@ -1,0 +1,192 @@
+"""Keep the private data of an owner's agents from an agent that has an outlet (CAUSE-22).
+
+Data can pass through any teammate, so one approval of the kind `outlet` covers the text of all of
+the owner's other agents, with or without a sandbox. It covers the outlets that the recipient had
+then, and the connections and folders that the others had. The recipient's home keeps a copy of it.
+
+The agents of this home are read directly. Those of the owner's other machines announce their
+private data in their heartbeats. An item can overtake a heartbeat, so it has a digest of that list.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from functools import cached_property
+from typing import NamedTuple
+
+from peer.home.agent_facts import Guard, Right, is_agent_home
+from peer.home.storage import Home, open_home_in
+from peer.home.storage.paths import read_identity
+from peer.home.text import Row, one_line
+from peer.trust.governance.home_peers import find_home_peers
+from soma_protocol import canonical
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
+from soma_protocol.governance.documents import Member, Roster
+
+OUTLET_KIND = "outlet"
+RightLoader = Callable[[Home, Guard], list[Right]]
+_DIGEST_CHARS = 16
+_ANNOUNCED_CHARS = 100
+_UNANNOUNCED = {"": "connections or folders that it has yet to announce"}
+
+
+class Decision(NamedTuple):
+    """The fields of the owner's approval or denial of a sender or an outlet, as in `Approval`."""
+
+    id: str
+    state: str
+    reason: str
+    details: Row
+
+
+def load_decisions(home: Home, kind: str) -> list[Decision]:
+    """Return the decisions of a kind of approval that an agent's home has."""
+    # `peer.trust.approvals` depends on the policy, so its store cannot be imported here.
+    rows = home.db.read("SELECT id, state, reason, details FROM approval WHERE kind = ?", kind)
+    return [Decision(id, state, reason, json.loads(data)) for id, state, reason, data in rows]
+
+
+def _hash_texts(texts: Iterable[str]) -> str:
+    return hashlib.sha256(" ".join(sorted(texts)).encode(errors="replace")).hexdigest()[
+        :_DIGEST_CHARS
+    ]
+
+
+def _index_private_data(rights: Iterable[Right]) -> dict[str, Right]:
+    """Return an agent's private data by an ID that changes with its name and its address."""
+    return {_hash_texts([right.describe()]): right for right in rights}
+
+
+def announce_private_data(rights: Iterable[Right]) -> tuple[str, ...] | None:
+    """Return `AgentStatus.private_data` for some rights. It is public, and omits addresses."""
+    entries = tuple(
+        f"{id} {one_line(right._replace(address='').describe(), _ANNOUNCED_CHARS)}"
+        for id, right in _index_private_data(rights).items()
+    )
+    return entries or None
+
+
+def hash_private_data(rights: Iterable[Right]) -> str | None:
+    """Return the `ItemHead.private_data` of an author whose private data are some rights."""
+    ids = _index_private_data(rights)
+    return _hash_texts(ids) if ids else None
+
+
+class OutletFilter:
+    """Decides what an agent's outlets keep from it. Its arguments are those of `SenderFilter`.
+
+    Attributes:
+        outlets: A noun phrase for each outlet of the agent.
+    """
+
+    def __init__(
+        self,
+        home: Home,
+        address: str,
+        roster: Roster | None,
+        load_rights: RightLoader,
+        is_teammate: Callable[[str], bool],
+    ) -> None:
+        self._home = home
+        self._name, _, self._cluster = address.partition("@")
+        self._roster = roster
+        self._load_rights = load_rights
+        self.is_teammate = is_teammate
+        self.outlets = [right.describe() for right in load_rights(home, Guard.OUTLET)]
+
+    def withholds(self, *authors: str, item_id: str | None = None) -> bool:
+        """Return whether some authors' text must wait for the approval of the outlets.
+
+        Args:
+            *authors: Short names or full addresses.
+            item_id: The first author's item that has the text, if any.
+        """
+        if not self.outlets:
+            return False
+        fields = self._load_item(item_id) if item_id else {}
+        if not (any(map(self.is_teammate, authors)) or self._quotes_teammate(fields)):
+            return False
+        return self.needs_approval or self._precedes_heartbeat(fields)
+
+    @cached_property
+    def teammates(self) -> list[Member]:
+        """The owner's other agents, on all machines."""
+        members = self._roster.members if self._roster else ()
+        return [member for member in members if self.is_teammate(member.name)]
+
+    @cached_property
+    def needs_approval(self) -> bool:
+        """Whether the teammates have private data for which the outlets are not approved."""
+        if not (self.outlets and self.private_data):
+            return False
+        decision = self.find_decision()
+        return decision is None or decision.state != "approved"
+
+    @cached_property
+    def private_data(self) -> dict[str, dict[str, str]]:
+        """A phrase for each connection and folder, by the teammate's name and then by its ID."""
+        entries = {member.name: self._find_private_data(member) for member in self.teammates}
+        return {name: phrases for name, phrases in entries.items() if phrases}
+
+    def describe_scope(self) -> Row:
+        """Return the `details` that say what a decision about the outlets covers."""
+        return {"agent": self._name, "outlets": self.outlets, "private_data": self.private_data}
+
+    def find_decision(self) -> Decision | None:
+        """Return the owner's denial, or the approval unless the outlets or the data have grown."""
+        for decision in load_decisions(self._home, OUTLET_KIND) if self.outlets else ():
+            approved = decision.details["private_data"]
+            is_covered = {*decision.details["outlets"]}.issuperset(self.outlets) and all(
+                ids.keys() <= approved.get(name, {}).keys()
+                for name, ids in self.private_data.items()
+            )
+            if is_covered or decision.state == "denied":
+                return decision
+        return None
+
+    def _find_private_data(self, member: Member) -> dict[str, str]:
+        if folder := self._home_peers.get(member.name):
+            with suppress(HomeError), closing(open_home_in(folder)) as home:
+                # The agent may have moved away from this directory.
+                is_current = member.get_key_state(read_identity(folder).key) == "active"
+                if is_current and is_agent_home(home):
+                    rights = _index_private_data(self._load_rights(home, Guard.PRIVATE_DATA))
+                    return {id: right.describe() for id, right in rights.items()}
+        neighbour = self._home.neighbours.all().get(member.name)
+        if neighbour is None or not neighbour.agent:
+            return _UNANNOUNCED
+        entries = json.loads(neighbour.agent).get("private_data") or ()
+        return {id: phrase for id, _, phrase in (entry.partition(" ") for entry in entries)}
+
+    @cached_property
+    def _home_peers(self) -> dict[str, str]:
+        return find_home_peers(self._home)
+
+    def _load_item(self, item_id: str) -> Row:
+        if node := self._home.nodes.get(item_id):
+            return dict(canonical.decode(node.data))
+        with suppress(NotFoundError, UsageError):
+            if (message := self._home.messages.get(item_id)).has_content:
+                return dict(canonical.decode(message.data))
+        return {}
+
+    def _quotes_teammate(self, fields: Row) -> bool:
+        """Return whether an item is an automatic answer that may repeat a teammate's insight."""
+        is_quotation = fields.get("auto") and fields["kind"] == "answer"
+        if not (is_quotation and fields["author"].endswith(f"@{self._cluster}")):
+            return False
+        nodes = map(self._home.nodes.get, fields["body"].get("insights") or ())
+        return any(node is None or self.is_teammate(node.author) for node in nodes)
+
+    def _precedes_heartbeat(self, fields: Row) -> bool:
+        """Return whether an item's author had private data that is not announced here yet."""
+        if not (digest := fields.get("private_data")):
+            return False
+        name = fields["author"].removesuffix(f"@{self._cluster}")
+        if digest == _hash_texts(self.private_data.get(name, {})):
+            return False
+        neighbour = self._home.neighbours.all().get(name)
+        return neighbour is None or neighbour.at <= fields["at"]
