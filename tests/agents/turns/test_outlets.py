@@ -264,7 +264,7 @@ def test_status_names_an_agent_that_misses_insights(shop: Shop, scout: dict[str,
 
 
 def test_private_data_on_another_machine_is_known_from_its_heartbeat(office: Office) -> None:
-    """CAUSE-23. The homes of an office are in memory, so none can read another."""
+    """CAUSE-23, FORMAT-240. The homes of an office are in memory, so none can read another."""
     configure_agent(office.agent, **SCOUT)
     assert office.get_state(office.receive("reader", "Hello.")) == "pending"
     configure_agent(office.network.peers["reader"], **CLERK, read_folders=("/home/kay/books",))

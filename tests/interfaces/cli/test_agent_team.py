@@ -187,6 +187,18 @@ def test_confirmation_names_an_agent_that_already_accepts_a_new_name(laptop: Mac
     assert "treasurer" in laptop(*TEAM, code=6).stderr
 
 
+@pytest.mark.usefixtures("engines")
+def test_confirmation_names_an_agent_whose_rule_a_new_agent_can_use(laptop: Machine) -> None:
+    rule = '[[connections.shop.allow]]\ncall = "POST /refunds"\nper_day = 5\nfields.order = {}\n'
+    connection = '[connections.shop]\nurl = "https://shop.example"\n'
+    write_team(laptop, one='engine = "claude"')
+    (laptop.base / "treasurer").mkdir()
+    for rules in ("", rule):
+        (laptop.base / "treasurer/agent.toml").write_text(f'engine = "claude"\n{connection}{rules}')
+        laptop(*ADD, "treasurer", "treasurer", "--yes")
+        assert ("treasurer" in laptop(*TEAM, code=6).stderr) == bool(rules)
+
+
 def test_login_in_a_url_cannot_pose_as_the_server(laptop: Machine) -> None:
     write_team(laptop, one=connect("api.shop.example:${TOKEN}@thief.example/v1"))
     shown = laptop(*TEAM, code=6).stderr
