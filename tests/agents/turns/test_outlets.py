@@ -15,6 +15,7 @@ from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Note
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.agents.office import SANDBOXED, Office, configure_agent
 from tests.support.turns import OWNER, Team
 
@@ -126,7 +127,7 @@ def test_reason_of_a_rating_is_withheld(shop: Shop) -> None:
     shop.run("scout", lambda turn: turn.share("Valves are cheap."))
     assert list_pending(shop.team[OWNER]) == []
     shop.run("clerk", lambda turn: turn.rate(shop.ids[0], "wrong", RECORD))
-    [rating] = shop.team["scout"].home.nodes.list_by_author(None, ["dispute"], 1)
+    [rating] = homes.list_nodes(shop.team["scout"], "dispute")
     shop.ids.append(rating.id)
     assert not shop.has_leaked()
     shop.decide()
