@@ -13,7 +13,7 @@ from peer.agents.definition.config import Connection, Routine
 from peer.trust.approvals.decisions import decide, find_approval, list_pending
 from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError
-from soma_protocol.messages import Note
+from soma_protocol.messages import Answer, Insight, Note
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.agents.office import SANDBOXED, Office, configure_agent
@@ -152,13 +152,26 @@ def test_offer_is_withheld_and_asks_for_the_approval(shop: Shop) -> None:
     assert [request.title for request in shop.team.api("scout").list_requests()] == [RECORD]
 
 
-def test_insight_is_withheld_despite_an_endorsement_or_an_automatic_answer(shop: Shop) -> None:
+def test_insight_is_withheld_despite_an_endorsement(shop: Shop) -> None:
     """CAUSE-22."""
-    shop.run("clerk", lambda turn: turn.share(RECORD, confidence=1))
+    shop.run("clerk", lambda turn: turn.share(RECORD))
     shop.team.api().rate(shop.ids[0], "helped")
-    shop.run("scout", lambda turn: turn.ask("all", "The valves of which customer?"))
-    shop.team.run(6, step_ms=600_000)
     assert not shop.has_leaked()
+
+
+@pytest.mark.parametrize(("author", "is_accepted"), [("reader", False), ("ben", True)])
+def test_automatic_answer_of_a_person_is_withheld_if_it_quotes_an_own_agent(
+    office: Office, author: str, is_accepted: bool
+) -> None:
+    """CAUSE-22."""
+    configure_agent(office.agent, **SCOUT)
+    configure_agent(office.network.peers["reader"], **CLERK)
+    [insight_id] = office.network.send(author, "all", Insight(text=RECORD)).ids
+    office.network.run_rounds(2, hours=0.1)
+    _, question_id = office.await_answer("kay")
+    quotation = Answer(text=RECORD, insights=(insight_id,))
+    answer_id = office.receive("kay", quotation, re=question_id, depth=1)
+    assert office.get_state(answer_id) == ("arrived" if is_accepted else "unaccepted")
 
 
 @pytest.mark.parametrize(
