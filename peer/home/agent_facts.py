@@ -32,7 +32,7 @@ class RightKind(Enum):
     HOST = "the host"
     PORT = "the port"
     REGISTRY = "the package registry"
-    EXPORT = "the right to export"
+    EXPORT = "exports to linked clusters"
     CONNECTION = "the connection"
     FOLDER = "the folder"
     WATCHED_FOLDER = "the watched folder"

@@ -90,8 +90,8 @@ def _describe_senders(config: AgentConfig) -> Iterator[str]:
         yield f"let it hear your other agents{consequence}"
     if outlets := [right.describe() for right in select_rights(rights, Guard.OUTLET)]:
         yield (
-            "withhold your other agents' text from it until you approve, if one of them has a "
-            f"connection or a folder, because it has {', '.join(outlets)}"
+            f"because it has {', '.join(outlets)}, ask you before it hears any of your agents "
+            "while another one has a connection or a folder"
         )
 
 
@@ -104,7 +104,7 @@ def list_usable_agents(host: LocalPeer, name: str) -> Iterator[str]:
         if needs_listing and is_listed:
             yield f"it can use the rights of your agent {other_name}, whose `accept_from` covers it"
         elif has_rules and not needs_listing and (is_listed or not other.accept_from):
-            yield f"it can make your agent {other_name} use its rules"
+            yield f"your agent {other_name} has rules, and this agent can make it use them"
 
 
 def describe_routines(config: AgentConfig) -> Iterator[str]:

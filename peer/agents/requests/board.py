@@ -40,6 +40,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import build_classifier
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -379,6 +380,8 @@ class _View:
             reason = f"{machine} has stopped writing its heartbeat"
         else:
             reason = str(json.loads(neighbour.agent or "{}").get("reason") or "")
+        if reason and build_classifier(self._viewer).is_kept_from_outlet(name):
+            return f"{name} takes no turns"  # The reason may quote an error of its runner.
         return reason and f"{name} takes no turns: {reason}"
 
 

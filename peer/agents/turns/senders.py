@@ -238,10 +238,10 @@ def _list_outlet_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approva
     if len(holdings) > _MAX_NOTES:
         holdings[_MAX_NOTES:] = ["; ".join(holdings[_MAX_NOTES:])]
     notes = (
-        f"this text from {agent.short_name(author)} is withheld, because {agent.name} has "
-        + ", ".join(senders.outlet.outlets),
+        f"this is the first text that is withheld, from {agent.short_name(author)}",
+        f"{agent.name} could leak it through {', '.join(senders.outlet.outlets)}",
         *holdings,
-        "this covers all that your other agents write, until that list grows or you deny it",
+        "this covers all of your agents' text, until that list grows or you deny it",
     )
     yield replace(request, notes=notes)
 

@@ -10,6 +10,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.definition.config import Connection, Routine
+from peer.home.storage import state_keys
 from peer.trust.approvals.decisions import decide, find_approval, list_pending
 from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError
@@ -141,6 +142,17 @@ def test_title_of_a_request_is_withheld(shop: Shop) -> None:
     assert not shop.has_leaked()
     shop.run("clerk", lambda turn: turn.send("scout", "Hello."))
     shop.decide()
+    assert shop.has_leaked()
+
+
+def test_error_of_a_paused_teammate_is_withheld(shop: Shop) -> None:
+    """CAUSE-22."""
+    clerk = shop.team["clerk"]
+    homes.set_value(clerk, state_keys.AGENT_OUTAGE, RECORD)
+    homes.set_value(clerk, state_keys.AGENT_RETRY_AT, shop.team.clock.wall_ms() + 3_600_000)
+    shop.run("scout", ask_clerk)
+    assert not shop.has_leaked()
+    shop.team.configure("scout", **SANDBOXED)
     assert shop.has_leaked()
 
 
