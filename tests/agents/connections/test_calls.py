@@ -440,7 +440,7 @@ def test_rule_and_a_new_address_are_new_rights(open_shop: OpenShop) -> None:
     def list_sandboxed_rights(url: str = "https://shop.test", *allow: str) -> set[str]:
         connections = (Connection(name="shop", url=url, allow=allow),)
         shop.team.configure("clerk", function="", engines=("api",), connections=connections)
-        return set(list_rights(shop.team["clerk"].home))
+        return {right.describe() for right in list_rights(shop.team["clerk"].home)}
 
     shop = open_shop(refund)
     before = list_sandboxed_rights()

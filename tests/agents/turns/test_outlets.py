@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -10,6 +11,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.definition.config import Connection, Routine
+from peer.home.agent_facts import get_agent_directory
 from peer.home.storage import state_keys
 from peer.trust.approvals.decisions import decide, find_approval, list_pending
 from peer.trust.policy import build_classifier
@@ -95,7 +97,7 @@ def ask_clerk(turn: Turn) -> str:
 
 
 def attach_file(turn: Turn) -> str:
-    path = turn.peer.local.folder.partition("/home/")[0] + "/clerk/CANARY.txt"
+    path = os.path.join(get_agent_directory(turn.peer.local.home), "CANARY.txt")
     with open(path, "w", encoding="utf-8") as file:
         file.write(RECORD)
     return turn.send("scout", "See the file.", attachments=[path])
@@ -149,7 +151,7 @@ def test_error_of_a_paused_teammate_is_withheld(shop: Shop) -> None:
     """CAUSE-22."""
     clerk = shop.team["clerk"]
     homes.set_value(clerk, state_keys.AGENT_OUTAGE, RECORD)
-    homes.set_value(clerk, state_keys.AGENT_RETRY_AT, shop.team.clock.wall_ms() + 3_600_000)
+    homes.set_value(clerk, state_keys.AGENT_RETRY_AT, 1 << 44)
     shop.run("scout", ask_clerk)
     assert not shop.has_leaked()
     shop.team.configure("scout", **SANDBOXED)
