@@ -108,11 +108,8 @@ def _describe_held(sent: Sent) -> str:
     """Tell the user which items need a steward's approval."""
     short_ids = [request_id[:ID_CHARS] for request_id in sent.waiting]
     if len(short_ids) == 1:
-        return f"a steward has to approve this first, with `peer steward approve {short_ids[0]}`"
-    return (
-        f"a steward has to approve {', '.join(short_ids)} first; `peer steward approvals` lists "
-        "them"
-    )
+        return f"a steward has to approve this first, with `peer approve {short_ids[0]}`"
+    return f"a steward has to approve {', '.join(short_ids)} first; `peer approve` lists them"
 
 
 def check_may_withdraw(peer: LocalPeer, id: str, verb: str) -> None:

@@ -44,7 +44,7 @@ Severity = Literal["info", "warn", "critical"]
 CallOutcome = Literal["done", "refused", "unknown", "held", "denied"]
 ItemKind = Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
-ApprovalId = Annotated[str, Matches(r"[a-z2-7]{16}", 16)]
+ApprovalId = Annotated[str, Matches(r"[a-z2-7]{8}", 8)]
 FieldNames = Annotated[tuple[Text, ...], AtMost(limits.approval_fields_max)]
 InsightIds = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
 # A relative path with slashes. No component consists of dots or starts with a tilde.

@@ -64,6 +64,7 @@ STATE_KEYS = (
     state_keys.AGENT_ADDED_AT,
     state_keys.AGENT_PAUSED_AT,
     state_keys.AGENT_UNDOS,
+    state_keys.APPROVAL_SALT,
     state_keys.HAS_LINKED_INPUT,
     state_keys.LAST_RESTRICTED_ROW_ID,
     state_keys.IS_HANDED_OVER,

@@ -20,6 +20,7 @@ from peer.home.schedule import describe_schedule
 from peer.trust.approvals.kinds import (
     ApprovalKind,
     build_approval,
+    load_salt,
     require_approval,
     store_decision,
 )
@@ -57,7 +58,7 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) -
         f"{agent.name}/{routine.name}",
         f"{agent.name} wants to run a routine {describe_schedule(routine.every)}",
         routine.text,
-        content=[routine.every, routine.added_at],
+        content=[routine.every, routine.added_at, load_salt(agent)],
         agent=agent.name,
     )
 

@@ -34,6 +34,7 @@ from peer.platform.untrusted_files import replace_untrusted_file
 from peer.trust.approvals.kinds import (
     ApprovalKind,
     build_approval,
+    load_salt,
     request_update,
     require_approval,
 )
@@ -150,7 +151,7 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approva
         f"{agent.name}/{row.id}",
         f"{agent.name} wants to change its instructions",
         diff,
-        content=[versions, row.details["failures"]],
+        content=[versions, row.details["failures"], load_salt(agent)],
         details={"versions": versions},
         agent=agent.name,
     )

@@ -25,7 +25,7 @@ def _explain_delay(peer: LocalPeer, message: StoredMessage) -> str:
     if message.state == "expired":
         return f"it has expired; send it again, or dismiss it with `peer message erase {short_id}`"
     if message.state == "held":
-        return f"it waits until a steward runs `peer steward approve {short_id}`"
+        return f"it waits until a steward runs `peer approve {short_id}`"
     if "@" in name:
         return "no receipt has come back yet; check the links with `peer network show`"
     if not get_authorization(peer).admits(message.audience):

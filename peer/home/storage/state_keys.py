@@ -68,6 +68,9 @@ LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restrictio
 # Owned by peer.trust.audiences.
 SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad, signer and repository.
 
+# Owned by peer.trust.approvals.
+APPROVAL_SALT = TextKey("approval_salt")  # A secret that keeps the IDs of approvals unpredictable.
+
 # Owned by peer.bus.mail.approvals.
 SHARED_APPROVALS = KeyFamily(TextKey, "shared_approvals")  # By machine: the stamps of those it has.
 RECEIVED_DECISIONS = BytesKey("received_decisions")  # Those that are not yet applied, as JSON.

@@ -42,7 +42,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "chat": "Talk to an agent, and watch it work",
         "send": "Send a message to peers, or to all",
         "inbox": "List unread messages",
-        "approve": "List the approvals that wait for you, or decide one",
+        "approve": "List the approvals that wait for you, or decide them",
         "request": "See what is open; cancel or retry it",
         "message": "Read, answer, find and trace messages",
         "knowledge": "Share, search and evaluate insights",
@@ -65,7 +65,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     "Governance": {
         "halt": "Stop a peer, a cluster or all; `peer resume` lifts that",
         "charter": "Show and sign the goals and rules for agents",
-        "steward": "Decide approvals, and manage the stewards and their keys",
+        "steward": "Manage the stewards and their keys",
         "squad": "Manage squads, the teams within a cluster",
     },
     "Extensions": {},

@@ -42,8 +42,6 @@ _STEWARD_COMMANDS = (
     "network show",
     "squad",
 )
-# These belong to a group of steward commands, but act as a peer.
-_PEER_SUBCOMMANDS = ("steward approvals",)
 _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (
     *_SETUP_COMMANDS,
@@ -89,8 +87,7 @@ def matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
 
 def _is_steward_command(command_path: str) -> bool:
     """Return whether the `--as` of a command names a steward rather than a peer."""
-    peer_commands = _PEER_SUBCOMMANDS + list_commands_with("peer")
-    if matches_command(command_path, peer_commands):
+    if matches_command(command_path, list_commands_with("peer")):
         return False
     return matches_command(command_path, _STEWARD_COMMANDS)
 

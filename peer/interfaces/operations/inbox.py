@@ -97,7 +97,7 @@ def _format_inbox(
     first_id = messages[0].id[: output.ID_CHARS]
     yield ""
     if any(message.kind == "request" for message in messages):
-        yield output.dim("  peer steward approvals")
+        yield output.dim("  peer approve")
     yield output.dim(f"  peer message show {first_id}")
     yield output.dim(f"  peer message reply {first_id} -")
     if omitted or not mark_read:

@@ -18,9 +18,16 @@ from rich.markdown import Markdown
 from rich.theme import Theme
 
 from peer.home.text import may_have_huge_table
+from peer.interfaces.formatting.approvals import (
+    DEFAULT_COLUMNS,
+    format_call_rows,
+    format_purpose_rows,
+)
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.output import MARGIN, bold, dim, sanitize_line, sanitize_text
 from peer.interfaces.formatting.terminal import MIN_COLUMNS, display_width, wrap_advice, wrap_line
+from peer.trust.approvals.kinds import format_id
+from peer.trust.approvals.presentation import describe_origin
 from peer.trust.approvals.store import Approval
 
 MAX_MARKDOWN_CHARS = 50_000
@@ -88,19 +95,37 @@ def render_notice(text: str, columns: int | None) -> list[str]:
     return wrap_advice(complete_hints(f"- {sanitize_line(text)}"), columns)
 
 
-def render_approval(request: Approval, code: str, columns: int | None) -> list[str]:
-    """Return all of an approval in a frame, with the commands that decide it.
+def render_approval(
+    request: Approval, code: str, columns: int | None, *, is_full: bool = False
+) -> list[str]:
+    """Return an approval in a frame, with the commands that decide it.
 
     Args:
         request: The open approval.
         code: The argument of those commands, or "" to suggest `peer approve` instead.
         columns: The width of the terminal, or None.
+        is_full: Whether the long values of a call are shown whole, instead of folded.
     """
     top, side, bottom = (click.style(mark, fg="yellow") for mark in ("┏━ ", "┃ ", "┗━"))
-    lines = ["", top + bold("Your decision")]
+    margin = side + dim(MARGIN)
+    width = (columns or DEFAULT_COLUMNS) - len(click.unstyle(margin))
+    lines = ["", top + bold("Your decision") + dim(f" on {format_id(request)}")]
     lines += render_text(sanitize_line(request.summary), columns, side)
-    lines += render_text(request.text.rstrip("\n"), columns, side + dim(MARGIN))
-    for note in filter(None, (*request.notes, request.obstacle)):
+    is_folded = False
+    if request.fields:
+        rows, is_folded = format_call_rows(request, width, is_full=is_full)
+        lines += [margin + row for row in rows]
+    else:
+        lines += render_text(request.text.rstrip("\n"), columns, margin)
+    rows, is_purpose_folded = format_purpose_rows(request, width, is_full=is_full)
+    if rows:
+        lines.append(f"{side}{sanitize_line(request.agent)} gives this reason:")
+        lines += [margin + row for row in rows]
+    notes = [describe_origin(request), *request.notes, request.obstacle]
+    if is_folded or is_purpose_folded:
+        command = "/approve without a code" if code else f"`peer approve {request.id} --show`"
+        notes.append(complete_hints(f"part of it is not shown; {command} shows all"))
+    for note in filter(None, notes):
         lines += render_text(sanitize_line(note), columns, side)
     for choice in _list_choices(request, code):
         lines += render_text(choice, columns, side)
@@ -114,6 +139,9 @@ def _list_choices(request: Approval, code: str) -> Iterator[str]:
         return
     if not request.obstacle:
         yield f"/approve {code}        approve exactly this"
+        if request.is_correctable:
+            yield f'/approve {code} FIELD="VALUE"...  approve it with corrections'
         if scope := request.details.get("lasting"):
-            yield f"/always {code}         approve {sanitize_line(scope)}"
+            values = ", with exactly these values" if request.fields else ""
+            yield f"/always {code}         approve {sanitize_line(scope)}{values}"
     yield f"/deny {code} [REASON]  deny it"

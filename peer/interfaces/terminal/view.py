@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
@@ -38,7 +39,8 @@ from peer.interfaces.terminal.editor import Editor, Status, UserInput
 from peer.platform.terminal import is_terminal
 from peer.service.tick.request import request_tick
 from peer.trust.approvals.decisions import decide, find_approval
-from peer.trust.approvals.store import Approval
+from peer.trust.approvals.presentation import escape_name, parse_assignments
+from peer.trust.approvals.store import Approval, DecisionOptions
 from peer.trust.policy import show
 from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
 from soma_protocol.records import record
@@ -55,7 +57,7 @@ _COMMANDS = {
     "/attach FILE": "Send a file with your next message",
     "/detach": "Drop the files that you have attached",
     "/save NUMBER [DIR]": "Save a message's files, by default in this directory",
-    "/approve [CODE]": "Approve one, or show the open approvals again",
+    "/approve [CODE]": "Approve one, or show the open approvals in full",
     "/always CODE": "Approve for good, if that is offered",
     "/deny CODE [REASON]": "Deny an approval",
     "/requests [goals]": "Show the open requests of all agents",
@@ -456,22 +458,40 @@ class _TerminalView:
         code, _, reason = argument.partition(" ")
         if (shown := self._approvals.get(code)) is None:
             for each, approval in self._approvals.items():
-                lines = rendering.render_approval(approval, each, self._editor.columns)
+                columns = self._editor.columns
+                lines = rendering.render_approval(approval, each, columns, is_full=True)
                 self._editor.print_lines(lines)
             remedy = "use a command from the frame" if self._approvals else "no approval is open"
             raise UsageError("nothing was decided", remedy)
-        if approve and reason:
-            raise UsageError("an approval can have no condition", "remove the text, or use /deny")
+        options = DecisionOptions(corrections=_parse_corrections(shown, reason) if approve else {})
         current = find_approval(self._host, shown.id)
         if _identify(current) != _identify(shown):
             raise UsageError(f"approval {code} is no longer open, so nothing was decided")
-        decided = decide(self._host, current, approve=approve, reason=reason, always=always)
+        reason = "" if approve else reason
+        decided = decide(
+            self._host, current, approve=approve, reason=reason, always=always, options=options
+        )
         del self._approvals[code]
         outcome = [] if decided.state == "sent" else [decided.state]
+        outcome += [f"{escape_name(name)} is corrected" for name in options.corrections]
         self._notify(f"approval {code}: {'; '.join([*outcome, *decided.notes])}")
 
     def _notify(self, text: str) -> None:
         self._editor.print_lines(rendering.render_notice(text, self._editor.columns))
+
+
+def _parse_corrections(approval: Approval, text: str) -> dict[str, str]:
+    """Return the corrections that follow a code. Any other text might be meant as a condition."""
+    if text and not approval.is_correctable:
+        raise UsageError("an approval can have no condition", "remove the text, or use /deny")
+    lexer = shlex.shlex(text, posix=True)
+    lexer.whitespace_split, lexer.commenters, lexer.quotes, lexer.escape = True, "", '"', ""
+    try:
+        return parse_assignments(approval.fields, [*lexer])
+    except (UsageError, ValueError) as error:
+        raise UsageError(
+            "an approval can have corrections, but no condition", 'write each as FIELD="VALUE"'
+        ) from error
 
 
 def _identify(approval: Approval) -> tuple[str, ...]:

@@ -1,25 +1,19 @@
 """Handlers for the dashboard's forms that are not derived from an operation.
 
-A rejected action raises an error, which the dashboard shows. A steward enters the passphrase for
-every signature; see `peer.interfaces.web.stewards`.
+A rejected action raises an error, which the dashboard shows.
 """
 
 from __future__ import annotations
 
 from peer.bus.mail.send import Sent
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web import stewards
 from peer.interfaces.web.models import (
     Form,
     FormHandler,
     FormResult,
-    choose_next_path,
     require_form_text,
 )
 from peer.knowledge.insights.curation import editing
-from peer.trust.approvals.decisions import decide, find_approval
-from peer.trust.approvals.kinds import ID_CHARS, REMOTE_KIND
-from soma_protocol.errors import NotFoundError
 
 
 def edit_insight(peer: Peer, form: Form, id: str) -> FormResult:
@@ -46,35 +40,6 @@ def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
     return FormResult("/knowledge", "The insight was cancelled before it was published.", command)
 
 
-def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
-    """Handle the form with which the user or a steward gives or denies an approval.
-
-    Args:
-        peer: The local peer.
-        form: The submitted fields, with a steward's passphrase and an optional reason.
-        id: The approval's id. It is a hash, so the decision covers exactly the content shown.
-        decision: "approve" or "deny".
-    """
-    if decision not in ("approve", "deny"):
-        raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
-    next_path = choose_next_path(form.get("next", ""), "/")
-    if len(id) == ID_CHARS:  # A steward's approval has the longer ID of its item.
-        approve = decision == "approve"
-        request = find_approval(peer.local, id)
-        always = approve and bool(form.get("always"))
-        reason = form.get("text", "")
-        decided = decide(peer.local, request, approve=approve, reason=reason, always=always)
-        command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
-        outcome = f"The approval is {decided.state}."
-        if decided.kind == REMOTE_KIND:
-            outcome = f"Your decision is sent, and takes effect when {decided.sender} receives it."
-        return FormResult(next_path, outcome, command + (" --always" if always else ""))
-    options = [f"--reason={form['text']}"] if form.get("text") else []
-    words = ["steward", decision, *options, "--", id]
-    output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))
-    return FormResult(next_path, f"{output}.", f"peer steward {decision} {id[:8]}")
-
-
 def describe_sent(subject: str, sent: Sent) -> str:
     """Return a sentence that says whether an item has left the home."""
     if sent.state == "held":
@@ -88,5 +53,4 @@ FORM_ROUTES: dict[str, FormHandler] = {
     "/knowledge/{id}/edit": edit_insight,
     "/knowledge/{id}/retract": retract_insight,
     "/knowledge/{id}/standing": make_standing,
-    "/approvals/{id}/{decision}": decide_approval,
 }

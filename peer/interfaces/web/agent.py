@@ -52,7 +52,7 @@ from peer.interfaces.web.models import (
 )
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.service.tick.agents import tick_agent
-from peer.trust.approvals.decisions import list_pending
+from peer.trust.approvals.decisions import list_pending, list_rules
 from soma_protocol.errors import HomeError, NotFoundError, SomaError
 
 MAX_MESSAGES = 30
@@ -95,6 +95,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
         "has_older_messages": len(conversation) > MAX_MESSAGES,
         "question": find_open_question(host, name, messages),
         "approvals": approvals,
+        "rules": [rule for rule in list_rules(host) if rule.agent == name],
         "steward": stewards.find_local_steward(peer),
         "listing": requests.describe_open_requests(peer, MAX_REQUESTS, name),
         "action_items": status.action_items,

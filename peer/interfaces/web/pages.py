@@ -26,6 +26,7 @@ from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web import (
     actions,
     agent,
+    approvals,
     charts,
     filters,
     graphs,
@@ -48,7 +49,8 @@ from peer.interfaces.web.models import (
     Pages,
 )
 from peer.membership.stewards.describe import format_key_fingerprint
-from peer.trust.approvals.kinds import suggest_decision
+from peer.trust.approvals.kinds import format_id, suggest_decision
+from peer.trust.approvals.presentation import describe_origin, escape_text
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
@@ -74,11 +76,13 @@ _CORE_PAGES = Pages(
     forms={
         "/run/{path:path}": operation_forms.submit_form,
         "/agents/{name}/undo/{turn}": agent.submit_undo,
+        "/approvals": approvals.decide_selected,
+        "/approvals/{id}/{decision}": approvals.decide_approval,
         **actions.FORM_ROUTES,
     },
     uploads={"/agents/{name}/send": agent.send_message},
     files={"/files/{id}/{number}/{name}": requests.read_file},
-    text_fields=("text", "reason"),
+    text_fields=("text", "reason", approvals.VALUE_PREFIX),
 )
 
 
@@ -179,6 +183,10 @@ def _load_templates() -> Environment:
         parts=_list_templates,
         get_operation=find_operation,
         suggest_decision=suggest_decision,
+        format_id=format_id,
+        describe_origin=describe_origin,
+        escape_text=escape_text,
+        list_form_fields=approvals.list_form_fields,
         box_height=graphs.BOX_HEIGHT,
         identicon=charts.draw_identicon,
         progress_bar=charts.draw_progress_bar,

@@ -23,6 +23,7 @@ from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
 from peer.interfaces.web.requests import describe_open_requests
 from peer.trust.approvals.decisions import list_pending
+from peer.trust.approvals.kinds import format_id
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
 from soma_protocol import DAY_MS
@@ -97,7 +98,9 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "warnings": [item for item in items if not item.needs_user],
         "max_warnings": MAX_WARNINGS,
         "records": {
-            "approval": {each.message_id or each.id: each for each in list_pending(peer.local)},
+            "approval": {
+                each.message_id or format_id(each): each for each in list_pending(peer.local)
+            },
             "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
         },
         "steward": stewards.find_local_steward(peer),

@@ -37,11 +37,7 @@ def sign_decision(
     require_user(peer.caller, "decide an approval")
     if approve and request.obstacle:
         raise UsageError(request.obstacle)
-    if request.state in ("withdrawn", "forbidden", "invalid"):
-        raise SomaError(
-            f"this approval is {request.state}, so a decision would have no effect; list the open "
-            "ones with `peer steward approvals`"
-        )
+    check_signable(request)
     scope = request.details.get("scope") or peer.full_address(request.sender)
     verdicts = _list_verdicts(signing, request.digest, scope)
     if approve and "deny" in verdicts:
@@ -70,6 +66,15 @@ def sign_decision(
             peer.home.messages.mark_read([peer.home.messages.get(request.message_id).row_id], now)
     decrypt_with_own_keys(peer)
     return True
+
+
+def check_signable(request: Approval) -> None:
+    """Raise `SomaError` if an approval is invalid or has ended without a decision."""
+    if request.state in ("withdrawn", "forbidden", "invalid"):
+        raise SomaError(
+            f"this approval is {request.state}, so a decision would have no effect; list the open "
+            "ones with `peer approve`"
+        )
 
 
 def _list_verdicts(signing: SigningSession, digest: str, scope: str) -> set[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 
 from peer.home import lock
@@ -13,6 +13,8 @@ from peer.trust.approvals.fields import check_options
 from peer.trust.approvals.kinds import (
     APPROVAL_KINDS,
     REMOTE_KIND,
+    format_id,
+    is_rule,
     list_kind_names,
     load_kind,
     request_update,
@@ -62,14 +64,33 @@ def _restrict_to_caller(peer: LocalPeer, approvals: list[Approval]) -> Iterator[
         if not is_agent or (approval.kind, approval.sender) == ("item", peer.name):
             yield approval
         elif not is_hidden_from_caller(peer, approval.sender):
-            yield replace(approval, subject="", text=_WITHHELD, notes=(), details={}, reason="")
+            hidden = replace(approval, subject="", text=_WITHHELD, notes=(), details={}, reason="")
+            yield replace(hidden, fields={}, purpose="")
+
+
+def list_rules(peer: LocalPeer) -> list[Approval]:
+    """Return the rules of the user's agents. Denying one revokes it."""
+    kinds = (load_kind(peer, name) for name in ("rule", REMOTE_KIND))
+    rules = [approval for kind in kinds for approval in kind.list_approvals() if is_rule(approval)]
+    return list(_restrict_to_caller(peer, rules))
+
+
+def list_decidable(peer: LocalPeer) -> list[Approval]:
+    """Return all approvals, and the subjects that a steward can veto."""
+    vetoable = [each for kind in APPROVAL_KINDS.load_all() for each in kind(peer).list_vetoable()]
+    return [*list_approvals(peer), *vetoable]
 
 
 def find_approval(peer: LocalPeer, id: str) -> Approval:
-    """Return an approval by its ID, or a subject that a steward can veto.
+    """Return the result of `select_approval` for all that a peer can decide."""
+    return select_approval(list_decidable(peer), id)
 
-    A steward is shown the content before signing, so a prefix or the ID of the message suffices.
-    The user has to give the whole ID, which stands for the content.
+
+def select_approval(approvals: Iterable[Approval], id: str) -> Approval:
+    """Return the approval with an ID.
+
+    The user has to give the whole ID, which stands for the content. A steward is shown the content
+    before signing, so any start of the ID of the item, or of the message that asks, suffices.
 
     Raises:
         UsageError: The ID is too short or ambiguous.
@@ -77,26 +98,38 @@ def find_approval(peer: LocalPeer, id: str) -> Approval:
     """
     if len(id) < MIN_ID_CHARS:
         raise UsageError(f"the id {id!r} is too short; give at least {MIN_ID_CHARS} characters")
-    vetoable = [each for kind in APPROVAL_KINDS.load_all() for each in kind(peer).list_vetoable()]
     matches = [
         each
-        for each in (*list_approvals(peer), *vetoable)
+        for each in approvals
         if each.id.startswith(id) or (each.message_id or "").startswith(id)
     ]
     if any(each.decider == "user" and each.id != id for each in matches):
         raise UsageError(f"{id} is only the start of an ID; copy all of it from `peer approve`")
     if len(matches) > 1:
         choices = ", ".join(
-            f"{(each.message_id or each.id)[:8]} from {each.sender}" for each in matches
+            f"{each.message_id or each.id} ({each.state}: {each.summary})" for each in matches
         )
         raise UsageError(f"{id} matches several approvals; use one of these ids: {choices}")
     if not matches:
         raise NotFoundError(
             f"no approval has the ID {one_line(id, 40)}; "
             "it may be decided already, have changed or not have arrived",
-            "run `peer tick`, and list the current approvals with `peer approve`",
+            "run `peer tick --all`, and list the current approvals with `peer approve`",
         )
     return matches[0]
+
+
+def check_decision(
+    approval: Approval, *, approve: bool, always: bool, options: DecisionOptions = NO_OPTIONS
+) -> None:
+    """Raise `UsageError` if a decision with these arguments of `decide` cannot be made."""
+    if approve and approval.obstacle:
+        raise UsageError(approval.obstacle)
+    if always and not (approve and approval.details.get("lasting")):
+        raise UsageError("this approval does not offer --always; leave that out")
+    if not approve and options != NO_OPTIONS:
+        raise UsageError("a denial changes no field", "approve it, or leave out the changes")
+    check_options(approval, options, always=always)
 
 
 def decide(
@@ -148,16 +181,8 @@ def apply_decision(
 ) -> Approval:
     """Do the same as `decide`, for a caller that holds `lock_decisions`."""
     if approval.decider != "user":
-        raise UsageError(
-            f"a steward has to sign this; run `peer steward approve {approval.id[:8]}`"
-        )
-    if approve and approval.obstacle:
-        raise UsageError(approval.obstacle)
-    if always and not (approve and approval.details.get("lasting")):
-        raise UsageError("this approval does not offer --always; leave that out")
-    if not approve and options != NO_OPTIONS:
-        raise UsageError("a denial changes no field", "approve it, or leave out the changes")
-    check_options(approval, options, always=always)
+        raise UsageError(f"a steward has to sign this; run `peer approve {format_id(approval)}`")
+    check_decision(approval, approve=approve, always=always, options=options)
     decided = replace(
         approval,
         state="approved" if approve else "denied",

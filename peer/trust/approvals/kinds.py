@@ -5,6 +5,12 @@
         run(command)
 
 An extension names its subclasses of `ApprovalKind` in its manifest's `approval_kinds`.
+
+An ID is short, so a requester that could compute IDs could find two contents with the same one, and
+swap them after the user has read the first (ASK-20). Each content therefore has a part that the
+requester cannot predict. `build_approval` adds the home's secret salt for an extension's kind. The
+core's kinds keep their IDs when an agent moves, so they bring their own: the random ID of a call or
+a message, or the salt of the agent's home.
 """
 
 from __future__ import annotations
@@ -26,7 +32,8 @@ from soma_protocol.records import replace
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
 
-ID_CHARS = 16  # A requester could find other content for a shorter ID.
+ID_CHARS = 8
+_SALT_BYTES = 16
 
 
 class ApprovalKind:
@@ -111,6 +118,16 @@ def load_kind(peer: LocalPeer, name: str) -> ApprovalKind:
     return (kind or ApprovalKind)(peer)
 
 
+def load_salt(peer: LocalPeer) -> str:
+    """Return the home's secret for the content of approvals, which is created on first use."""
+    state = peer.home.state
+    if not state.has(state_keys.APPROVAL_SALT):
+        with peer.home.db.atomic(durable=True):
+            if not state.has(state_keys.APPROVAL_SALT):  # Another process may have been first.
+                state.put(state_keys.APPROVAL_SALT, peer.entropy.random_bytes(_SALT_BYTES).hex())
+    return state.get(state_keys.APPROVAL_SALT) or ""
+
+
 def hash_content(kind: str, subject: str, text: str, content: object) -> tuple[str, str]:
     """Return the ID and the digest of the approval with these arguments of `build_approval`."""
     digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
@@ -141,10 +158,12 @@ def build_approval(
             and says what that covers, such as "every POST /refunds to shop".
         agent: The name of the agent that waits, whose chat and page then show the approval.
     """
+    if kind not in _CORE_KINDS:
+        content = [content, load_salt(peer)]
     id, digest = hash_content(kind, subject, text, content)
     at = format_timestamp(peer.clock.wall_ms())
     new = Approval(id, kind, subject, digest, text=text, at=at, details=details or {})
-    approval = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind)), new)
+    approval = next(iter(peer.home[ApprovalStore].select(id=id, kind=kind, digest=digest)), new)
     return replace(approval, summary=summary, sender=peer.name, agent=agent)
 
 
@@ -220,15 +239,19 @@ def record_shown(peer: LocalPeer, kind: str, subject: str, digests: Iterable[str
 
 
 def format_id(approval: Approval) -> str:
-    """Return the shortest form of an ID that is suggested for a decision."""
-    return approval.id[:8] if approval.decider == "steward" else approval.id
+    """Return the ID that people see. A steward's approval has the start of its item's ID."""
+    return approval.id[:ID_CHARS]
+
+
+def is_rule(approval: Approval) -> bool:
+    """Return whether an approval stands for a rule that is in effect, here or on another host."""
+    kind = approval.details.get("kind") if approval.kind == REMOTE_KIND else approval.kind
+    return kind == "rule" and approval.state == "approved"
 
 
 def suggest_decision(approval: Approval) -> str:
     """Return the next step for an open approval."""
     id = format_id(approval)
-    if approval.decider == "user":
+    if approval.decider == "user" or approval.message_id:
         return approval.obstacle or f"to approve it, run `peer approve {id}`"
-    if approval.message_id:
-        return f"run `peer steward approve {id}` or `peer steward deny {id}`"
-    return f"a steward must run `peer steward approve {id}` on the machine that has their key"
+    return f"a steward must run `peer approve {id}` on the machine that has their key"

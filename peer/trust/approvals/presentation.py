@@ -1,4 +1,4 @@
-"""Turn the untrusted fields of an approval into text that cannot mislead its reader (ASK-30).
+"""Turn the untrusted fields of an approval into text that cannot mislead its reader (ASK-40).
 
 Every interface shows fields through this module. Only a field's name begins a line, so no value can
 imitate another field. Short fields come first, so no value can push them out of view.
@@ -9,13 +9,14 @@ from __future__ import annotations
 import json
 import re
 import unicodedata
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from peer.home.sanitize import sanitize_text
 from peer.home.text import format_count
 from peer.trust.approvals.fields import format_value
 from peer.trust.approvals.store import Approval
+from soma_protocol.errors import UsageError
 
 VALUE_MARGIN = "  > "
 MAX_INLINE_CHARS = 72  # Of a name and a value that share a line.
@@ -168,9 +169,51 @@ def fold_rows(rows: list[str], max_rows: int) -> list[str]:
     return [*rows[: max_rows - tail_count], gap, *rows[-tail_count:]]
 
 
+def format_editable(value: Any) -> str:
+    """Return a value for an editor or a form: with LF line ends, and codes for hidden characters."""
+    return "".join(
+        _format_code(char) if _is_hidden(char) else char
+        for char in format_value(value).replace("\r\n", "\n")
+    )
+
+
+def parse_edit(value: Any, edited: str) -> str | None:
+    """Return the correction for an edit of `format_editable(value)`, or None if it is unchanged.
+
+    The value's own hidden characters and line ends are restored, so only the user's edit changes it.
+    """
+    edited = edited.replace("\r\n", "\n")
+    if edited == format_editable(value):
+        return None
+    original = format_value(value)
+    for char in filter(_is_hidden, set(original.replace("\r\n", "\n"))):
+        edited = edited.replace(_format_code(char), char)
+    return edited.replace("\n", "\r\n") if "\r\n" in original else edited
+
+
+def _is_hidden(char: str) -> bool:
+    return char not in "\n\t\u200d" and (not char.isprintable() or sanitize_text(char) != char)
+
+
 def describe_origin(approval: Approval) -> str:
     """Return a phrase that names an approval's request and the requester, or ""."""
     if not approval.request:
         return ""
     requester = f" from {approval.requester}" if approval.requester else ""
     return escape_line(f"for the request {approval.request[:8]}{requester}")
+
+
+def parse_assignments(fields: Mapping[str, Any], assignments: Iterable[str]) -> dict[str, str]:
+    """Return the text for each name in some `FIELD=VALUE` arguments. A name may contain `=`.
+
+    Raises:
+        UsageError: An argument has no `=`.
+    """
+    corrections = {}
+    for assignment in assignments:
+        if "=" not in assignment:
+            raise UsageError("a correction needs a value", "write it as FIELD=VALUE")
+        names = [name for name in fields if assignment.startswith(f"{name}=")]
+        name = min(names, key=len, default=assignment.partition("=")[0])
+        corrections[name] = assignment[len(name) + 1 :]
+    return corrections

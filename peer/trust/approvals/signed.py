@@ -60,8 +60,8 @@ def find_refusal_reason(peer: LocalPeer, item: Item) -> str | None:
         )
     if is_approval_queue_full(peer):
         return (
-            f"{MAX_OPEN_APPROVALS} items are already waiting for approval; list them with `peer "
-            "steward approvals`"
+            f"{MAX_OPEN_APPROVALS} items are already waiting for approval; list them with "
+            "`peer approve`"
         )
     return None
 
@@ -191,7 +191,7 @@ def _report_unanswered(peer: LocalPeer) -> None:
         "stale_approvals",
         sum(approval.details["due_ms"] <= stale_ms for approval in approvals),
         "still waiting for approval after a day",
-        "a steward must run `peer steward approvals`, and approve or deny each one",
+        "a steward must run `peer approve`, and approve or deny each one",
     )
 
 

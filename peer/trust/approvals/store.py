@@ -39,7 +39,8 @@ class Approval(JsonModel):
     """Something that a person must decide, with its outcome.
 
     Attributes:
-        id: The argument of `peer approve`. It is derived from the content.
+        id: The argument of `peer approve`, which is derived from the content. A steward's approval
+            has the whole ID of its item, of which `format_id` shows the start.
         kind: The name of its `ApprovalKind`.
         subject: The thing that waits. It stays the same when its content changes.
         digest: The hash of the content, to which alone a decision applies.

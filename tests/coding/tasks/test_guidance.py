@@ -57,7 +57,7 @@ def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) ->
     stdout = peer("inbox", *KAY).stdout
     assert "asks for approval to run this task" in stdout
     assert "echo one" in stdout
-    assert "peer steward approvals" in stdout
+    assert "peer approve" in stdout
 
 
 @pytest.mark.costly
@@ -71,7 +71,7 @@ def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
     peer("do", "echo one", *CORE, code=6)
     peer.tick_all()
     peer("tick", *KAY)
-    stderr = peer("steward", "approve", peer("steward", "approvals", "--json").json[0]["id"]).stderr
+    stderr = peer("approve", peer("approve", "--json").json[0]["id"]).stderr
     assert len(set(re.findall("[0-9a-f]{64}", stderr))) == 1
     assert "waits for a steward's approval" in peer("task", "list", *CORE).stdout
 

@@ -80,7 +80,7 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
     for argv in (
         ("config", "set", "work.shell", "yes"),
         ("config", "set", "work.slots", "9"),
-        ("steward", "approve", "abcdefgh"),
+        ("approve", "abcdefgh"),
         ("resume", "core"),
         ("member", "admit", "core"),
         ("charter", "goal", "add", "mine", "More for me."),
@@ -146,14 +146,11 @@ def test_agent_shell_task_needs_approval_even_if_shell_tasks_are_enabled(
         task = do(peer.local, "echo made > made", method="shell")
         assert (task.state, task.awaiting_approval) == ("waiting", 1)
         user_home.kay("tick", "--all")
-        listing = user_home.kay("steward", "approvals", "--as", "kay").stdout
+        listing = user_home.kay("approve", "--as", "kay").stdout
         assert "core asks for approval to run a task on its machine (shell)" in listing
         assert "echo made > made" in listing
-        [row] = user_home.kay("steward", "approvals", "--as", "kay", "--json").json
-        assert (
-            "run a task on its machine (shell)"
-            in user_home.kay("steward", "approve", row["id"]).stderr
-        )
+        [row] = user_home.kay("approve", "--as", "kay", "--json").json
+        assert "run a task on its machine (shell)" in user_home.kay("approve", row["id"]).stderr
         user_home.kay("tick", "--as", "core")
         done = wait_for_task(peer.local, task.id, HANG_TIMEOUT_S)
         assert (done.state, done.awaiting_approval) == ("failed", False)
@@ -315,9 +312,9 @@ def test_task_commands_give_an_agent_no_extra_permissions(user_home: UserHome) -
     _, env = user_home.start_task("kay")
     other, _ = user_home.start_task("kay")
     user_home.kay("do", "--method", "shell", "make clean", code=6, env=env)
-    assert [
-        row["from"] for row in user_home.kay("steward", "approvals", "--as", "kay", "--json").json
-    ] == ["kay"]
+    assert [row["from"] for row in user_home.kay("approve", "--as", "kay", "--json").json] == [
+        "kay"
+    ]
     user_home.kay("task", "accept", other.id, code=6, env=env)
     for arguments in (("cancel", other.id), ("tell", other.id, "obey me")):
         assert other.id[:8] in user_home.kay("task", *arguments, code=6, env=env).stderr

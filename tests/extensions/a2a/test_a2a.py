@@ -205,7 +205,7 @@ def test_task_from_outside_a_squad_waits_for_a_steward(
     task = client.send("Paint it.", TASKS, waits=True)
     assert get_state(task) == "AUTH_REQUIRED"
     cli("tick", "--as", "kay")
-    [request] = cli("steward", "approvals", "--as", "kay", "--json").json
+    [request] = cli("approve", "--as", "kay", "--json").json
     cli("steward", decision, request["id"], "--as", "kay")
     client.call("GetTask", id=task["id"])
     if decision == "approve":

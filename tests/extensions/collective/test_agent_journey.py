@@ -55,6 +55,6 @@ def test_agents_vote_and_a_newcomer_learns_their_records_insights_and_decision(
     assert (first["digest"]["mentor"], len(first["digest"]["insights"])) == ("lead", 1)
     assert first["votes"] == [vote]
 
-    laptop("steward", "deny", vote["id"])
+    laptop("approve", vote["id"], "--deny")
     second = ask("newcomer", "Any news?")
     assert (second["digest"], second["votes"][0]["state"]) == (None, "vetoed")

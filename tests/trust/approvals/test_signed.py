@@ -483,7 +483,7 @@ def test_approval_requests_are_limited_in_size_and_number() -> None:
         patch.setattr(signed, "MAX_OPEN_APPROVALS", 2)
         for number in range(2):
             network.send("core", "all", make_insight(f"{number}"))
-        with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer steward approvals`"):
+        with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer approve`"):
             network.send("core", "all", make_insight("more"))
     assert limits.approval_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):

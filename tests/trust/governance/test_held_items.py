@@ -52,14 +52,14 @@ def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
     ):
         cli(*command.split(), "--as", "core")
     cli("message", "trace", item_id, "--as", "core")
-    cli("steward", "approvals", "--all", "--as", "core")
+    cli("approve", "--all", "--as", "core")
     if "status report" in EXTENSION_COMMANDS.list_names():
         for name in ("core", "kay"):
             cli("status", "report", "--as", name)
     if "hook" in EXTENSION_COMMANDS.list_names():
         hook = cli("hook", "SessionStart", "--as", "core", stdin="{}")
         assert json.loads(hook.stdout)["hookSpecificOutput"]["additionalContext"]
-    rows: list[dict[str, str]] = cli("steward", "approvals", "--all", "--as", "core", "--json").json
+    rows: list[dict[str, str]] = cli("approve", "--all", "--as", "core", "--json").json
     return rows
 
 
@@ -77,7 +77,7 @@ def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
     """ASK-16."""
     item_id = hold_item(cli, *create)
     cli(*withdraw, item_id, "--as", "core")
-    cli("steward", "approve", item_id)
+    cli("approve", item_id)
     for _ in range(2):
         cli("tick", "--all")
 
@@ -89,7 +89,7 @@ def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
 def test_approved_item_is_listed_without_content_after_it_is_erased(cli: PeerCli) -> None:
     """ASK-16."""
     item_id = hold_item(cli, "knowledge", "add", TEXT)
-    cli("steward", "approve", item_id)
+    cli("approve", item_id)
     cli("tick", "--all")
     cli("message", "erase", item_id, "--as", "core")
 
@@ -104,7 +104,7 @@ def test_retracting_unapproved_insight_does_not_block_approval_of_its_replacemen
     old_id = hold_item(cli, "knowledge", "add", TEXT)
     new_id = hold_item(cli, "knowledge", "add", "pure copper conducts", "--supersedes", old_id)
     cli("knowledge", "retract", old_id, "--as", "core")
-    cli("steward", "approve", new_id)
+    cli("approve", new_id)
     for _ in range(2):
         cli("tick", "--all")
 

@@ -124,9 +124,7 @@ def _report_next_step(invocation: Invocation, tasks: list[TaskSummary], *, has_e
     if has_ended:
         _require_all_done(tasks)
     elif any(task.awaiting_approval and task.state not in FINISHED_STATES for task in tasks):
-        raise HumanNeededError(
-            "a steward has to approve some tasks first; see `peer steward approvals`"
-        )
+        raise HumanNeededError("a steward has to approve some tasks first; see `peer approve`")
     elif not invocation.json:
         short_id = tasks[0].id[: output.ID_CHARS]
         output.print_note(f"`peer task list` · `peer task cancel {short_id} --plan`")

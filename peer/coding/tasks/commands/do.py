@@ -300,9 +300,7 @@ def _run_task(
 def _print_next_step(invocation: Invocation, task: TaskSummary, assignee: str | None) -> None:
     """Print the commands for following a new task, or raise if it needs approval."""
     if task.awaiting_approval and task.state == "waiting":
-        raise HumanNeededError(
-            "a steward has to approve this task first; `peer steward approvals` lists it"
-        )
+        raise HumanNeededError("a steward has to approve this task first; `peer approve` lists it")
     if not invocation.json:
         output.print_note(_format_submission(task, assignee))
 

@@ -155,10 +155,7 @@ _STATE_TEXTS = {
 def _describe_waiting(task: TaskSummary, start_time: str) -> str:
     """Describe the approval, dependencies or start time that a task is waiting for."""
     if task.awaiting_approval:
-        return (
-            sanitize_line(task.reason or "")
-            or "waits for a steward's approval: `peer steward approvals`"
-        )
+        return sanitize_line(task.reason or "") or "waits for a steward's approval: `peer approve`"
     if task.waits_for:
         return f"waits for {', '.join(task_id[:ID_CHARS] for task_id in task.waits_for)}"
     if not start_time:

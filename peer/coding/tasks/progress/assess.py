@@ -248,7 +248,7 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     is_held = task.awaiting_approval or peer.home[TaskStore].is_held_by_assignee(task)
     if is_held and not task.is_awaiting_access:
         reason = "a steward's approval is missing"
-        remedy = "see `peer steward approvals`"
+        remedy = "see `peer approve`"
         return Progress("stalled", "approval", name, reason, remedy, task.reason)
     remedy = f"the task stays queued; {_suggest_show(task)}"
     if code == "engine_missing" and (empty := machines.describe_empty_pool(peer, task.options)):

@@ -99,7 +99,7 @@ def list_votes(
     """List open, agreed and recent proposals as of your last tick.
 
     open: vote with `peer charter vote cast ID yes|no`. agreed: the decision stands. rejected: too
-    many voted no. lapsed: it was undecided after 24 hours. vetoed: by `peer steward deny ID`.
+    many voted no. lapsed: it was undecided after 24 hours. vetoed: by `peer approve ID --deny`.
     outdated: another decision on its key stands. untrusted: its author is not in your team.
 
     Args:

@@ -135,7 +135,7 @@ def _find_open_proposal(peer: LocalPeer, prefix: str) -> ProposalStatus:
     if peer.name not in (*proposal.yes, *proposal.no, *proposal.missing):
         raise HumanNeededError(
             f"{peer.name} is not one of the voters on proposal {item_id[:8]}; a steward can "
-            f"veto it with `peer steward deny {item_id[:8]}`"
+            f"veto it with `peer approve {item_id[:8]} --deny`"
         )
     return proposal
 

@@ -1,4 +1,4 @@
-"""Let a steward veto a proposal with `peer steward deny`."""
+"""Let a steward veto a proposal with `peer approve ID --deny`."""
 
 from __future__ import annotations
 
@@ -8,9 +8,7 @@ from peer.extensions.collective.voting.proposals import list_proposals
 from peer.trust.approvals.kinds import ApprovalKind
 from peer.trust.approvals.store import Approval
 
-_OBSTACLE = (
-    "the peers' votes decide a proposal; a steward can only veto it with `peer steward deny`"
-)
+_OBSTACLE = "the peers' votes decide a proposal; a steward can only veto it, with --deny"
 
 
 class ProposalVetoes(ApprovalKind):

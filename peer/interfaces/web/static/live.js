@@ -20,12 +20,15 @@ const withoutFormIds = (part) => part.outerHTML.replace(/name="form" value="\w+"
 // A part with a version changes only with it.
 const describe = (part) => part.dataset.version ?? withoutFormIds(part);
 
+const isEdited = (field) =>
+  field.type === "checkbox" ? field.checked !== field.defaultChecked : field.value !== field.defaultValue;
+
 // Never replace a part that the user is typing in or has expanded. The state of a kept
 // <details> is carried over instead.
 const isInUse = (part) =>
   (part.contains(document.activeElement) && !document.activeElement.matches("[data-kept] > summary, #chat a")) ||
   part.querySelector("details[open]:not([data-kept])") ||
-  [...part.querySelectorAll("input, textarea")].some((field) => field.value !== field.defaultValue);
+  [...part.querySelectorAll("input, textarea")].some(isEdited);
 
 function update(old, part) {
   for (const details of part.querySelectorAll("[data-kept]")) {
@@ -84,6 +87,14 @@ for (const field of document.querySelectorAll("[data-draft]")) {
   });
   if (location.hash === "#sent") field.focus();
 }
+
+// The selected approvals are decided as they are, so one with a correction cannot be selected.
+document.addEventListener("input", ({ target }) => {
+  const checkbox = target.closest(".approval")?.querySelector("[form=selection]");
+  if (!checkbox || target === checkbox) return;
+  checkbox.disabled = [...checkbox.closest(".approval").querySelectorAll(".corrections [name]")].some(isEdited);
+  checkbox.checked &&= !checkbox.disabled;
+});
 
 document.addEventListener("visibilitychange", listen);
 addEventListener("pagehide", () => { stream?.close(); stream = null; });

@@ -78,9 +78,9 @@ def wait_for_task(account: PeerCli, task_id: str, state: str = "") -> Json:
             return task
         account("tick", "--all", env={"PEER_NAME": ""})
         if task["awaiting_approval"]:
-            for request in account("steward", "approvals", "--json", env={"PEER_NAME": ""}).json:
+            for request in account("approve", "--json", env={"PEER_NAME": ""}).json:
                 if request["decider"] == "steward":
-                    account("steward", "approve", request["id"], env={"PEER_NAME": ""})
+                    account("approve", request["id"], env={"PEER_NAME": ""})
         return task
 
     return wait_for_workers(account, show_and_approve, is_ready)

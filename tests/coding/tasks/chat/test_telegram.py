@@ -169,9 +169,7 @@ def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) ->
     task = submit.add_task(core, "empty the cellar")
     output = chat()
     assert "(agent): empty the cellar" in output
-    assert "your steward key" in chat(
-        f"/approve {output.partition('peer steward approve ')[2][:8]}"
-    )
+    assert "your steward key" in chat(f"/approve {output.partition('peer approve ')[2][:8]}")
     assert chat() == ""
     assert homes.get_task(core, task.id).awaiting_approval
 

@@ -52,32 +52,30 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     )
     assert result.json["state"] == "held"
     id_ = result.json["ids"][0]
-    assert f"peer steward approve {id_[:8]}" in result.stderr
-    assert [row["state"] for row in core("steward", "approvals", "--json").json] == ["open"]
+    assert f"peer approve {id_[:8]}" in result.stderr
+    assert [row["state"] for row in core("approve", "--json").json] == ["open"]
     assert core("knowledge", "feed", "--json").json == []
     assert core("status", "--json").json["awaiting_approval"] == 1
     kay("tick")
-    listing = kay("steward", "approvals")
+    listing = kay("approve")
     assert "\x1b" not in listing.stdout
     assert "\n  | you say no to this:" in listing.stdout, "quoted lines stay behind the margin"
-    approved = kay("steward", "approve", id_[:6], "--json")
+    approved = kay("approve", id_[:6], "--json")
     assert approved.json["from"] == "core"
     assert "\n  | you say no to this:" in approved.stderr
     assert "\x1b" not in approved.stderr
-    assert kay("steward", "approve", id_, "--json").json["changed"] is False
-    assert kay("steward", "approvals", "--json").json == []
-    assert [row["state"] for row in kay("steward", "approvals", "--all", "--json").json] == [
-        "approved"
-    ]
+    assert kay("approve", id_, "--json").json["changed"] is False
+    assert kay("approve", "--json").json == []
+    assert [row["state"] for row in kay("approve", "--all", "--json").json] == ["approved"]
     core("tick")
     assert [
         row["id"] for row in core("knowledge", "feed", "--json").json if row["kind"] == "insight"
     ] == [id_]
     second = core("knowledge", "add", "iron", "--json", code=6).json["ids"][0]
     kay("tick")
-    kay("steward", "deny", second, "--reason", "not now")
+    kay("approve", second, "--deny", "--reason", "not now")
     core("tick")
-    rows = core("steward", "approvals", "--all", "--json").json
+    rows = core("approve", "--all", "--json").json
     assert [(row["state"], row["reason"]) for row in rows] == [
         ("approved", ""),
         ("denied", "not now"),
@@ -85,10 +83,10 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     assert core("message", "trace", second, "--json").json["state"] == "dropped"
     third = core("knowledge", "add", "tin", code=6).stdout.strip()
     assert core("knowledge", "retract", third, "--json").json["state"] == "cancelled"
-    kay("steward", "approve", second, code=1)
-    kay("steward", "approve", "aaaaaaaa", code=3)
-    kay("steward", "deny", "a", code=2)
-    core("steward", "approve", id_, code=3)
+    kay("approve", second, code=1)
+    kay("approve", "aaaaaaaa", code=3)
+    kay("approve", "a", "--deny", code=2)
+    core("approve", id_, code=3)
 
 
 @pytest.mark.integration
@@ -101,13 +99,10 @@ def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path
     network.sign_test_policy(tmp_path)
     id_ = network.core("knowledge", "add", "copper", "--json", code=6).json["ids"][0]
     network.kay("tick")
-    result = network.kay("steward", "approve", id_, "--passphrase-file", str(wrong), code=6)
+    result = network.kay("approve", id_, "--passphrase-file", str(wrong), code=6)
     assert "wrong passphrase" in result.stderr
-    network.kay("steward", "approve", id_, code=6)
-    assert (
-        network.kay("steward", "approve", id_, *network.passphrase_args, "--json").json["changed"]
-        is True
-    )
+    network.kay("approve", id_, code=6)
+    assert network.kay("approve", id_, *network.passphrase_args, "--json").json["changed"] is True
 
 
 @pytest.mark.costly

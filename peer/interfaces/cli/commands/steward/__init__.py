@@ -1,4 +1,4 @@
-"""Decide approvals, and manage the stewards: the people whose keys sign for a network."""
+"""Manage the stewards: the people whose keys sign for a network."""
 
 from peer.interfaces.cli.groups import PackageGroup
 
@@ -6,7 +6,6 @@ group = PackageGroup(
     __name__,
     __doc__,
     examples=[
-        "peer steward approvals",
         "peer steward create DIR --name ann",
         "peer steward rotate --new-key",
     ],

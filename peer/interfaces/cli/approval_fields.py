@@ -1,0 +1,147 @@
+"""Get the user's choices about an approval's fields: from options, an editor or questions."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Mapping
+
+import click
+
+from peer.home.text import truncate
+from peer.interfaces.formatting import output
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import is_terminal
+from peer.trust.approvals.fields import check_options, convert_corrections, is_number
+from peer.trust.approvals.presentation import (
+    escape_line,
+    format_editable,
+    list_shown_fields,
+    parse_edit,
+)
+from peer.trust.approvals.store import Approval, DecisionOptions
+from soma_protocol.errors import UsageError
+
+_PREVIEW_CHARS = 40
+_INSTRUCTIONS = """\
+# {title}
+#
+# Change the values below the headings. Save and close the file to approve it.
+# To decide nothing, leave it unchanged or empty it. Keep the headings.
+# A code such as <200b> stands for an invisible character.
+"""
+
+
+def get_draft_path(folder: str, approval: Approval) -> str:
+    """Return the file in a peer's directory that keeps an edit until its approval is decided."""
+    return os.path.join(folder, f"approval-{approval.id}.txt")
+
+
+def edit_fields(path: str, approval: Approval, corrections: Mapping[str, str]) -> dict[str, str]:
+    """Let the user correct the fields in their editor, and return all corrections.
+
+    Args:
+        path: The result of `get_draft_path`. An earlier edit in it is continued.
+        approval: An approval that can be corrected.
+        corrections: The texts that `--set` has given, from which a new edit starts.
+
+    Raises:
+        UsageError: Nothing was changed, or the edit has a mistake that the user does not correct.
+    """
+    if not os.path.exists(path):
+        with open(path, "w", encoding="utf-8") as file:
+            file.write(_format_draft(approval, corrections))
+    while True:
+        try:
+            click.edit(filename=path)
+        except click.ClickException as error:
+            raise UsageError("the editor has failed", "check $VISUAL or $EDITOR") from error
+        with open(path, "rb") as file:
+            draft = decode_text(file.read(), "surrogateescape")
+        try:
+            edited = {**corrections, **_parse_draft(approval, draft)} if draft.strip() else {}
+            check_options(approval, DecisionOptions(corrections=edited), always=False)
+        except UsageError as error:
+            if not is_terminal(sys.stdin):
+                raise
+            output.print_warning(str(error))
+            if not click.confirm("Edit it again?", default=True, err=True):
+                raise
+            continue
+        if edited:
+            return edited
+        # An editor that returns at once must not approve the call that was to be corrected.
+        if not draft.strip():
+            os.remove(path)
+        raise UsageError(
+            "no field was changed",
+            "to approve it as it is, leave out --edit; an editor with a window may need --wait",
+        )
+
+
+def _list_headings(approval: Approval) -> dict[str, str]:
+    """Return the name of each field by its heading, which occurs in no value."""
+    texts = "\n".join(map(format_editable, approval.fields.values()))
+    marker = "==="
+    while marker in texts:
+        marker += "="
+    return {f"{marker} {json.dumps(name)[1:-1]}".rstrip(): name for name in approval.fields}
+
+
+def _format_draft(approval: Approval, corrections: Mapping[str, str]) -> str:
+    title = escape_line(truncate(approval.text.partition("\n")[0], 200))
+    sections = [
+        f"\n{heading}\n{format_editable(corrections.get(name, approval.fields[name]))}".rstrip("\n")
+        for heading, name in _list_headings(approval).items()
+    ]
+    return _INSTRUCTIONS.format(title=title) + "\n".join(sections) + "\n"
+
+
+def _parse_draft(approval: Approval, draft: str) -> dict[str, str]:
+    """Return the text of each changed field, or raise `UsageError` if a heading was changed."""
+    headings = _list_headings(approval)
+    sections: dict[str, list[str]] = {}
+    lines: list[str] = []
+    for line in draft.replace("\r\n", "\n").split("\n"):
+        if line not in headings:
+            lines.append(line)
+        elif line in sections:
+            raise UsageError(f"the heading {truncate(line, 60)} is repeated", "remove one")
+        else:
+            lines = sections[line] = []
+    corrections = {}
+    for heading, name in headings.items():
+        if heading not in sections:
+            raise UsageError(f"the heading {truncate(heading, 60)} is missing", "put it back")
+        # Blank lines separate the sections, so a value keeps its own final line breaks.
+        original = format_editable(approval.fields[name])
+        edited = "\n".join(sections[heading]).rstrip("\n") + original[len(original.rstrip("\n")) :]
+        if (text := parse_edit(approval.fields[name], edited)) is not None:
+            corrections[name] = text
+    return corrections
+
+
+def ask_rule_terms(approval: Approval, corrections: Mapping[str, str]) -> DecisionOptions:
+    """Ask at the terminal which values of each field the new rule is to allow."""
+    fields = approval.fields | convert_corrections(approval.fields, corrections)
+    output.print_note(f"Which values may later calls like {approval.id} have without asking you?")
+    answers = {}
+    for field in list_shown_fields(fields):
+        preview = truncate(" ".join(field.lines), _PREVIEW_CHARS)
+        click.echo(f"{output.MARGIN}{truncate(field.label, 32)}: {preview}", err=True)
+        choices = {"e": "[e]xactly this", "m": "at [m]ost this", "a": "[a]ny value"}
+        if not is_number(fields[field.name]):
+            del choices["m"]
+        answers[field.name] = click.prompt(
+            f"    {', '.join(choices.values())}",
+            default="e",
+            type=click.Choice(list(choices), case_sensitive=False),
+            show_choices=False,
+            err=True,
+        )
+    return DecisionOptions(
+        corrections=corrections,
+        max_fields=tuple(name for name in answers if answers[name] == "m"),
+        any_fields=tuple(name for name in answers if answers[name] == "a"),
+    )

@@ -1,0 +1,50 @@
+"""Lay out the content of an approval for a terminal. Untrusted text stays behind the margin."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from peer.interfaces.formatting.terminal import wrap_line
+from peer.trust.approvals.presentation import (
+    VALUE_MARGIN,
+    escape_text,
+    fold_rows,
+    format_fields,
+)
+from peer.trust.approvals.store import Approval
+
+DEFAULT_COLUMNS = 80
+MAX_VALUE_ROWS = 32  # All long values of an approval share these, unless it is shown in full.
+MAX_TARGET_ROWS = 2
+MAX_PURPOSE_ROWS = 4
+
+
+def format_call_rows(approval: Approval, columns: int, *, is_full: bool) -> tuple[list[str], bool]:
+    """Return the rows of an approval's text and fields, and whether anything was left out.
+
+    Args:
+        approval: An approval that has fields.
+        columns: The width that the rows may use.
+        is_full: Whether long values are shown whole, instead of folded.
+    """
+    wrap = partial(wrap_line, columns=columns - len(VALUE_MARGIN))
+    first_row, *other_rows = [row for line in escape_text(approval.text) for row in wrap(line)]
+    target = [first_row, *(VALUE_MARGIN + row for row in other_rows)]
+    shown_target = target if is_full else fold_rows(target, MAX_TARGET_ROWS)
+    rows, is_folded = format_fields(approval.fields, wrap, None if is_full else MAX_VALUE_ROWS)
+    return [*shown_target, *rows], is_folded or shown_target != target
+
+
+def format_purpose_rows(
+    approval: Approval, columns: int, *, is_full: bool
+) -> tuple[list[str], bool]:
+    """Return the rows of the agent's reason, as `format_call_rows` does. None resembles a field."""
+
+    def list_rows() -> Iterator[str]:
+        for line in escape_text(approval.purpose) if approval.purpose else ():
+            yield from (VALUE_MARGIN + row for row in wrap_line(line, columns - len(VALUE_MARGIN)))
+
+    rows = list(list_rows())
+    shown = rows if is_full else fold_rows(rows, MAX_PURPOSE_ROWS)
+    return shown, shown != rows
