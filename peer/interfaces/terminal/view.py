@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
@@ -53,6 +52,7 @@ REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new e
 ABSENCE_MS = 300_000  # After so long without a key, a printed message may not have been read.
 CODE_DIGITS = 4
 _COMMAND = re.compile(r"(/[a-z]+)(?: +(.*))?|(/reply) +((?s:.*))")
+_CORRECTION = re.compile(r'([^\s=]+)=(?:"([^"]*)"|([^\s"]+))(?= |$)')
 _COMMANDS = {
     "/attach FILE": "Send a file with your next message",
     "/detach": "Drop the files that you have attached",
@@ -484,14 +484,12 @@ def _parse_corrections(approval: Approval, text: str) -> dict[str, str]:
     """Return the corrections that follow a code. Any other text might be meant as a condition."""
     if text and not approval.is_correctable:
         raise UsageError("an approval can have no condition", "remove the text, or use /deny")
-    lexer = shlex.shlex(text, posix=True)
-    lexer.whitespace_split, lexer.commenters, lexer.quotes, lexer.escape = True, "", '"', ""
-    try:
-        return parse_assignments(approval.fields, [*lexer])
-    except (UsageError, ValueError) as error:
+    if _CORRECTION.sub("", text).strip():
         raise UsageError(
             "an approval can have corrections, but no condition", 'write each as FIELD="VALUE"'
-        ) from error
+        )
+    assignments = (f"{name}={quoted}{word}" for name, quoted, word in _CORRECTION.findall(text))
+    return parse_assignments(approval.fields, assignments)
 
 
 def _identify(approval: Approval) -> tuple[str, ...]:

@@ -170,7 +170,7 @@ def fold_rows(rows: list[str], max_rows: int) -> list[str]:
 
 
 def format_editable(value: Any) -> str:
-    """Return a value for an editor or a form: with LF line ends, and codes for hidden characters."""
+    """Return a value for an editor or a form, with LF line ends and codes for hidden characters."""
     return "".join(
         _format_code(char) if _is_hidden(char) else char
         for char in format_value(value).replace("\r\n", "\n")
@@ -180,7 +180,7 @@ def format_editable(value: Any) -> str:
 def parse_edit(value: Any, edited: str) -> str | None:
     """Return the correction for an edit of `format_editable(value)`, or None if it is unchanged.
 
-    The value's own hidden characters and line ends are restored, so only the user's edit changes it.
+    The value's own hidden characters and line ends are restored, so that only the edit changes it.
     """
     edited = edited.replace("\r\n", "\n")
     if edited == format_editable(value):

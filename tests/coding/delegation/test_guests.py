@@ -122,7 +122,6 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
         "status",
         "status report",
         "status attention",
-        "steward approvals",
         "task list --all",
         f"task show {task.id}",
     ]

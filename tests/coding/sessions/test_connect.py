@@ -314,7 +314,7 @@ def test_no_command_lets_an_agent_sign_as_steward(
         assert read_signed_files() == before, path
     assert {"halt", "member admit", "member revoke", "member leave", "network create"} <= refused
     assert {"charter goal add", "charter sign", "steward rotate"} <= refused
-    assert {"steward approve", "steward deny", "resume", "config set"} <= refused
+    assert {"approve", "resume", "config set"} <= refused
 
 
 @pytest.mark.integration

@@ -17,12 +17,11 @@ _FOR_USERS = (
     "init, join, run, web, halt, resume, member invite, member admit, member revoke, "
     "member leave, member repair, network move, network inspect, network link add, "
     "config set, config show, message quarantine list, "
-    "charter sign, charter goal add, steward approve, steward deny, steward backup, squad add"
+    "charter sign, charter goal add, approve, steward backup, squad add"
 )
 _FOR_AGENTS = (
     "send, inbox, tick, doctor, status, member list, message reply, "
-    "message show, knowledge add, knowledge search, charter show, "
-    "steward approvals"
+    "message show, knowledge add, knowledge search, charter show"
 )
 _REFUSED = ["refused"] * 3
 _AS_OWNER = ["agent", "owner", "owner"]
@@ -107,7 +106,7 @@ _AGENT_COMMANDS = {
         "message erase, message reply, message show, message trace, network show, "
         "call, request list, request show, request cancel, request retry, request take, "
         "routine add, routine list, routine remove, send, simulate, status attention, status show, "
-        "status spend, steward approvals, tick"
+        "status spend, tick"
     ),
     "coding": (
         "agent engines, agent sessions, do, handoff start, knowledge export, status report, "

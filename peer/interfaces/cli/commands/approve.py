@@ -80,6 +80,7 @@ PREVIEW_LINES = 6
 @passphrase_option
 def command(
     invocation: Invocation,
+    *,
     ids: Sequence[str],
     include_all: bool,
     show: bool,
