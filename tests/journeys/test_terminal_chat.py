@@ -128,11 +128,12 @@ def test_agent_on_another_machine_is_approved_watched_and_cancelled(
         with open_chat(laptop, "cashier") as terminal:
             terminal.submit("Refund it.")
             code = read_code(terminal)
-            assert re.search(r'(?m)^┃.*"euros": ?14', terminal.read_screen())
+            assert re.search(r"(?m)^┃.*euros: 14", terminal.read_screen())
             assert requests == []
-            terminal.submit(f"/approve {code}")
+            terminal.submit(f"/approve {code} euros=12 if it is broken")
+            terminal.submit(f'/approve {code} euros="13"')
             terminal.wait_for_text("| Refunded.")
-            assert [request["euros"] for request in requests] == [14]
+            assert [request["euros"] for request in requests] == [13]
 
             terminal.submit("Count.")
             terminal.wait_for_text("Counting the till")

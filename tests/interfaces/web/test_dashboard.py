@@ -393,7 +393,7 @@ def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) ->
 def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: PeerCli) -> None:
     """WEB-2: the key is in the same home and has no passphrase."""
     scout = WebClient(cli, "scout").log_in()
-    for path in ("/run/halt", "/run/resume", "/approvals/abcd/approve"):
+    for path in ("/run/halt", "/run/resume"):
         scout.post(path, 403, form=path)
     assert "/run/halt" not in scout.get("/network")
     assert cli("network", "show", "--json").json["halts"] == []

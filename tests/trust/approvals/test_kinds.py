@@ -92,13 +92,23 @@ def test_decision_covers_only_the_content_that_was_shown(
     [changed] = list_pending(core)
     assert (changed.text, changed.id != shown.id) == ("erase shop", True)
     with pytest.raises(UsageError):
-        find_approval(core, changed.id[:8])
+        find_approval(core, changed.id[:7])
     with pytest.raises(UsageError):
         decide(core, find_approval(core, shown.id), approve=True)
     assert decide(core, changed, approve=True).state == "approved"
     assert deploys.may_deploy(core)
     deploys.SCRIPT.write_text("upload shop")
     assert not deploys.may_deploy(core), "a decision replaces the earlier one"
+
+
+def test_requester_cannot_compute_the_id_of_a_content(
+    network: networks.Network, deploys: ModuleType
+) -> None:
+    """ASK-20: otherwise it could search for two contents with the same short ID."""
+    first, again, other = (
+        list_approvals(network.peers[name])[0].id for name in ("core", "core", "scout")
+    )
+    assert first == again != other
 
 
 def test_denial_revokes_an_approval_and_ends_the_request(

@@ -9,6 +9,7 @@ import pytest
 
 from peer.interfaces.cli.groups import EXTENSION_COMMANDS
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.web_client import WebClient
 
 pytestmark = pytest.mark.integration
 
@@ -82,7 +83,7 @@ def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
         cli("tick", "--all")
 
     [row] = run_overview_commands(cli, item_id)
-    assert (row["id"], row["state"], row["text"]) == (item_id, "withdrawn", "")
+    assert (row["id"], row["state"], row["text"]) == (item_id[:8], "withdrawn", "")
     cli("message", "show", item_id, "--as", "scout", code=3)
 
 
@@ -109,7 +110,10 @@ def test_retracting_unapproved_insight_does_not_block_approval_of_its_replacemen
         cli("tick", "--all")
 
     rows = run_overview_commands(cli, old_id)
-    assert {row["id"]: row["state"] for row in rows} == {old_id: "withdrawn", new_id: "approved"}
+    assert {row["id"]: row["state"] for row in rows} == {
+        old_id[:8]: "withdrawn",
+        new_id[:8]: "approved",
+    }
     cli("knowledge", "show", new_id, "--as", "core")
     hits = cli("knowledge", "search", "copper", "--as", "scout", "--json").json["hits"]
     assert [hit["id"] for hit in hits] == [new_id]
@@ -123,3 +127,15 @@ def test_erased_alert_can_be_answered_and_resolved(cli: PeerCli) -> None:
 
     cli("message", "reply", alert_id, "which disk?", "--as", "kay")
     cli("message", "alert", "fixed", "--resolve", alert_id, "--as", "core")
+
+
+def test_steward_decides_several_items_while_another_peer_is_the_default(cli: PeerCli) -> None:
+    """WEB-2: unlike the command, the dashboard of that peer cannot sign."""
+    ids = [hold_item(cli, "knowledge", "add", text)[:8] for text in (TEXT, "tin melts")]
+    WebClient(cli, "core").log_in().post(f"/approvals/{ids[0]}/approve", 403)
+    for name in ("core", "scout"):
+        rows = cli("approve", "--json", env={"PEER_NAME": name}).json
+        assert sorted(row["id"] for row in rows) == sorted(ids)
+    rows = cli("approve", *ids, "--json", env={"PEER_NAME": "core"}).json
+    assert [(row["id"], row["state"]) for row in rows] == [(id, "approved") for id in ids]
+    assert cli("approve", ids[0], "--deny", "--as", "core", "--json").json["state"] == "denied"

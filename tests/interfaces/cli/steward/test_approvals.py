@@ -86,7 +86,7 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     kay("approve", second, code=1)
     kay("approve", "aaaaaaaa", code=3)
     kay("approve", "a", "--deny", code=2)
-    core("approve", id_, code=3)
+    core("approve", id_, code=6)
 
 
 @pytest.mark.integration

@@ -1,0 +1,72 @@
+"""The dashboard corrects and decides held calls, and revokes rules."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.support.browser import NEEDS_BROWSER, open_dashboard
+from tests.support.held_calls import create_shop, hold_call
+from tests.support.polling import wait_until
+from tests.support.servers.json_server import serve_json
+from tests.support.web_client import ParsedPage, WebClient
+
+HOSTILE = '"></textarea><script>alert(1)</script>\u202e'
+LETTER = "Dear Ann,\n\nwe are sorry about the lamp.\nYou will get the money back in four days."
+
+
+@pytest.mark.costly
+def test_selected_approvals_are_decided_only_if_all_still_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ASK-41."""
+    laptop = create_shop(tmp_path, monkeypatch)
+    ids = [hold_call(laptop, {HOSTILE: HOSTILE * count}, HOSTILE) for count in (1, 2, 30)]
+    web = WebClient(laptop).log_in()
+    for page in (web.get("/"), web.get("/agents/clerk")):
+        assert re.findall(r'name="id-(\w+)"', page) == ids
+        assert (ParsedPage(page).active_content, "\u202e" in page) == ([], False)
+    selection = {f"id-{id}": "on" for id in ids[:2]}
+    web.post("/approvals", 404, decision="deny", **selection, **{"id-aaaaaaaa": "on"})
+    assert "my words" in web.post(f"/approvals/{'a' * 8}/approve", 404, **{"value-1": "my words"})
+    assert len(laptop("approve", "--json").json) == 3
+    web.post("/approvals", decision="deny", **selection)
+    assert [row["id"] for row in laptop("approve", "--json").json] == ids[2:]
+
+
+@pytest.mark.integration
+@NEEDS_BROWSER
+def test_call_is_corrected_in_a_browser_and_its_rule_is_revoked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ASK-40: the values that a browser would alter reach the service unchanged."""
+    untouched = {"memo": "\nfirst\r\nsecond\rthird\0\u202e ", "tags": ["a", 1.5], "coupon": None}
+    with serve_json(lambda _: (200, {})) as (url, requests):
+        laptop = create_shop(tmp_path, monkeypatch, url)
+        hold_call(laptop, {"text": LETTER, "amount": 5_000, **untouched}, "It arrived broken.")
+        hold_call(laptop, {"note": "More words.\n" * 400, "to": "p\u0430y@example.org"})
+        with open_dashboard(laptop, "kay") as browser:
+            browser.check_layout("approvals")
+            browser.find(".approval [form=selection]").click()
+            browser.find(".approval summary.primary").click()
+            browser.find("[name=value-1]").send_keys("\nKay")
+            browser.find("[name=value-2]").send_keys("\b")
+            assert not browser.find(".approval [form=selection]").is_selected()
+            browser.find("[name=always]").send_keys(" ")
+            browser.find("[name=allow-2]").send_keys("At")
+            browser.find("[name=allow-1]").send_keys("An")
+            browser.check_layout("correction")
+            browser.press("Approve")
+            browser.check_layout("corrected")
+            wait_until(lambda: laptop("tick") and requests)
+            [body] = [{name: request[name] for name in [*request][:-2]} for request in requests]
+            assert body == {"text": f"{LETTER}\nKay", "amount": 500, **untouched}
+            [rule] = [row for row in laptop("approve", "--all", "--json").json if not row["fields"]]
+            assert ("500" in rule["text"], "Dear Ann" in rule["text"]) == (True, False)
+            browser.visit("/agents/clerk")
+            browser.check_layout("rules")
+            browser.press("Revoke")
+            assert [row["state"] for row in laptop("approve", "--all", "--json").json] == ["open"]
+            assert browser.console_messages == []
