@@ -24,7 +24,7 @@ def format_call_rows(approval: Approval, columns: int, *, is_full: bool) -> tupl
     """Return the rows of an approval's text and fields, and whether anything was left out.
 
     Args:
-        approval: An approval that has fields.
+        approval: A call that has fields, or a rule.
         columns: The width that the rows may use.
         is_full: Whether long values are shown whole, instead of folded.
     """

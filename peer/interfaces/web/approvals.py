@@ -44,12 +44,14 @@ class FormField(NamedTuple):
         shown: Its escaped name and value.
         editable: The initial text of its input.
         is_number: Whether a rule can set a maximum for it.
+        needs_number: Whether a correction must be a number. The browser then catches a mistake.
     """
 
     number: int
     shown: ShownField
     editable: str
     is_number: bool
+    needs_number: bool
 
     @property
     def is_text(self) -> bool:
@@ -61,7 +63,13 @@ def list_form_fields(approval: Approval) -> list[FormField]:
     """Return the fields of an approval in the order in which they are shown."""
     numbers = {name: number for number, name in enumerate(approval.fields)}
     return [
-        FormField(numbers[shown.name], shown, format_editable(value), is_number(value))
+        FormField(
+            numbers[shown.name],
+            shown,
+            format_editable(value),
+            is_number(value),
+            type(value) in (int, float),
+        )
         for shown in list_shown_fields(approval.fields)
         for value in [approval.fields[shown.name]]
     ]

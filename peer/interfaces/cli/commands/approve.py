@@ -368,8 +368,8 @@ def _format_approval(
     yield f"{output.bold(id)}  {state}  {output.sanitize_line(approval.summary)}"
     columns = (output.get_terminal_width() or DEFAULT_COLUMNS) - len(output.MARGIN)
     show_command, is_folded = complete_hints(f"peer approve {id} --show"), False
-    if approval.fields:
-        rows, is_folded = format_call_rows(approval, columns, is_full=is_full)
+    if approval.fields or is_rule(approval):
+        rows, is_folded = format_call_rows(approval, columns, is_full=is_full or is_rule(approval))
         yield from (output.MARGIN + row for row in rows)
     elif approval.text:
         is_preview = approval.decider == "steward" and not is_full  # It is whole before signing.
