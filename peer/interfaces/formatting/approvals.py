@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.trust.approvals.presentation import (
     VALUE_MARGIN,
+    describe_origin,
+    escape_line,
     escape_text,
     fold_rows,
     format_fields,
@@ -17,7 +18,7 @@ from peer.trust.approvals.store import Approval
 DEFAULT_COLUMNS = 80
 MAX_VALUE_ROWS = 32  # All long values of an approval share these, unless it is shown in full.
 MAX_TARGET_ROWS = 2
-MAX_PURPOSE_ROWS = 4
+MAX_CONTEXT_ROWS = 4
 
 
 def format_call_rows(approval: Approval, columns: int, *, is_full: bool) -> tuple[list[str], bool]:
@@ -36,15 +37,25 @@ def format_call_rows(approval: Approval, columns: int, *, is_full: bool) -> tupl
     return [*shown_target, *rows], is_folded or shown_target != target
 
 
-def format_purpose_rows(
+def list_context(
     approval: Approval, columns: int, *, is_full: bool
-) -> tuple[list[str], bool]:
-    """Return the rows of the agent's reason, as `format_call_rows` does. None resembles a field."""
+) -> tuple[list[tuple[str, list[str]]], bool]:
+    """Return an approval's request and the agent's reason, and whether anything was left out.
 
-    def list_rows() -> Iterator[str]:
-        for line in escape_text(approval.purpose) if approval.purpose else ():
-            yield from (VALUE_MARGIN + row for row in wrap_line(line, columns - len(VALUE_MARGIN)))
-
-    rows = list(list_rows())
-    shown = rows if is_full else fold_rows(rows, MAX_PURPOSE_ROWS)
-    return shown, shown != rows
+    Each is a heading with the rows that it quotes, none of which resembles a field. The arguments
+    are those of `format_call_rows`.
+    """
+    parts = [(describe_origin(approval), approval.request_title)] if approval.request else []
+    if approval.purpose:
+        parts.append((escape_line(f"{approval.agent} gives this reason"), approval.purpose))
+    context, is_folded = [], False
+    for heading, text in parts:
+        rows = [
+            VALUE_MARGIN + row
+            for line in (escape_text(text) if text else ())
+            for row in wrap_line(line, columns - len(VALUE_MARGIN))
+        ]
+        shown = rows if is_full else fold_rows(rows, MAX_CONTEXT_ROWS)
+        is_folded |= shown != rows
+        context.append((f"{heading}:" if rows else heading, shown))
+    return context, is_folded

@@ -21,13 +21,12 @@ from peer.home.text import may_have_huge_table
 from peer.interfaces.formatting.approvals import (
     DEFAULT_COLUMNS,
     format_call_rows,
-    format_purpose_rows,
+    list_context,
 )
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.output import MARGIN, bold, dim, sanitize_line, sanitize_text
 from peer.interfaces.formatting.terminal import MIN_COLUMNS, display_width, wrap_advice, wrap_line
 from peer.trust.approvals.kinds import format_id
-from peer.trust.approvals.presentation import describe_origin
 from peer.trust.approvals.store import Approval
 
 MAX_MARKDOWN_CHARS = 50_000
@@ -117,12 +116,11 @@ def render_approval(
         lines += [margin + row for row in rows]
     else:
         lines += render_text(request.text.rstrip("\n"), columns, margin)
-    rows, is_purpose_folded = format_purpose_rows(request, width, is_full=is_full)
-    if rows:
-        lines.append(f"{side}{sanitize_line(request.agent)} gives this reason:")
-        lines += [margin + row for row in rows]
-    notes = [describe_origin(request), *request.notes, request.obstacle]
-    if is_folded or is_purpose_folded:
+    context, is_context_folded = list_context(request, width, is_full=is_full)
+    for heading, rows in context:
+        lines += [*render_text(heading, columns, side), *(margin + row for row in rows)]
+    notes = [*request.notes, request.obstacle]
+    if is_folded or is_context_folded:
         command = "/approve without a code" if code else f"`peer approve {request.id} --show`"
         notes.append(complete_hints(f"part of it is not shown; {command} shows all"))
     for note in filter(None, notes):

@@ -65,7 +65,7 @@ def _restrict_to_caller(peer: LocalPeer, approvals: list[Approval]) -> Iterator[
             yield approval
         elif not is_hidden_from_caller(peer, approval.sender):
             hidden = replace(approval, subject="", text=_WITHHELD, notes=(), details={}, reason="")
-            yield replace(hidden, fields={}, purpose="")
+            yield replace(hidden, fields={}, purpose="", request_title="")
 
 
 def list_rules(peer: LocalPeer) -> list[Approval]:

@@ -45,14 +45,18 @@ def test_list_decodes_and_folds_a_call_under_the_id_that_the_board_and_status_ha
     assert (len(id), request["waiting_for"][0]["id"], item["subject"]) == (8, id, id)
     screen = laptop("approve").stdout
     assert "to: other@example.org" in "".join(screen.splitlines()[:5])
-    assert all(part in screen for part in (request["id"][:8], "kay", "broken", f"{id} --show"))
+    assert all(
+        part in screen for part in (request["id"][:8], "kay", "the order", "broken", f"{id} --show")
+    )
     assert max(map(len, screen.splitlines())) <= 80
     assert "line 250." not in screen
     assert "line 250." in laptop("approve", id, "--show").stdout
     assert [state for state, _ in list_calls(laptop)] == ["held"]
     with laptop.open("kay") as host:
         host.caller = Caller(program="claude")
-        assert not any(word in repr(list_approvals(host)) for word in ("other@", "broken"))
+        assert not any(
+            word in repr(list_approvals(host)) for word in ("other@", "broken", "the order")
+        )
 
 
 @pytest.mark.costly

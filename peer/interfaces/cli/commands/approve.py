@@ -27,7 +27,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.approvals import (
     DEFAULT_COLUMNS,
     format_call_rows,
-    format_purpose_rows,
+    list_context,
 )
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_quoted_text
@@ -41,7 +41,7 @@ from peer.platform.terminal import is_terminal
 from peer.service.tick.agents import tick_unattended_agents
 from peer.trust.approvals.decisions import check_decision, decide, list_decidable, select_approval
 from peer.trust.approvals.kinds import format_id, is_rule, suggest_decision
-from peer.trust.approvals.presentation import describe_origin, parse_assignments
+from peer.trust.approvals.presentation import parse_assignments
 from peer.trust.approvals.store import Approval, DecisionOptions
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
@@ -375,17 +375,16 @@ def _format_approval(
         is_preview = approval.decider == "steward" and not is_full  # It is whole before signing.
         max_lines = PREVIEW_LINES if is_preview else None
         yield from format_quoted_text(approval.text, max_lines, show_command)
-    rows, is_purpose_folded = format_purpose_rows(approval, columns, is_full=is_full)
-    if rows:
-        yield output.dim(f"    {output.sanitize_line(approval.agent)} gives this reason:")
+    context, is_context_folded = list_context(approval, columns, is_full=is_full)
+    for heading, rows in context:
+        yield output.dim(f"    {heading}")
         yield from (output.MARGIN + row for row in rows)
     reason = approval.reason and f"reason: {approval.reason}"
     is_lasting = approval.is_lasting and approval.state == "approved" and not approval.fields
     scope = is_lasting and approval.kind != CALL and approval.details.get("lasting")
     lasting = scope and f"approved for good: {scope}; `peer approve {id} --deny` ends that"
-    notes = (describe_origin(approval), reason, lasting, approval.signed, *approval.notes)
-    yield from _format_notes(*filter(None, notes))
-    if (is_folded or is_purpose_folded) and can_show:
+    yield from _format_notes(*filter(None, (reason, lasting, approval.signed, *approval.notes)))
+    if (is_folded or is_context_folded) and can_show:
         yield from _wrap(f"    part of it is not shown; to read all, run `{show_command}`")
 
 
