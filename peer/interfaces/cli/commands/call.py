@@ -19,7 +19,7 @@ from peer.agents.connections.transport import Call, ToolListing
 from peer.agents.connections.withdrawal import withdraw_call
 from peer.agents.runner.launcher import locate_calling_turn
 from peer.home.text import one_line
-from peer.interfaces.cli.arguments import file_option, reason_option, resolve_text
+from peer.interfaces.cli.arguments import file_option, resolve_text
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
@@ -48,7 +48,12 @@ _MAX_ERROR_CHARS = 400
     "--data", metavar="TEXT", callback=resolve_text, help="The body, or a tool's arguments as JSON"
 )
 @file_option("data")
-@reason_option("Your reason, which the owner sees if the call is held")
+@click.option(
+    "--reason",
+    metavar="TEXT",
+    default="",
+    help="Your reason, which the owner sees if the call is held",
+)
 @click.option("--withdraw", metavar="ID", help="Take back a call that is still held")
 def command(
     invocation: Invocation,
