@@ -292,7 +292,7 @@ def test_loading_stored_item_does_not_import_pydantic() -> None:
 
 def test_open_approval_of_an_earlier_version_belongs_to_no_request() -> None:
     """FORMAT-231."""
-    fields = {"id": "a" * 16, "kind": "call", "digest": "0" * 64, "asked_at": "now"}
+    fields = {"id": "a" * 8, "kind": "call", "digest": "0" * 64, "asked_at": "now"}
     data = encode(fields | {"summary": "Refund", "text": "12 euros"})
     assert wire.validate(OpenApproval, data, "ITEM-4").request == ""
 

@@ -131,7 +131,7 @@ BODIES: tuple[Body, ...] = (
     Copies(items=({},)),
     Sharing(version=1),
     PendingApprovals(ciphertext="AAAA"),
-    UserDecision(id="a" * 16, digest="0" * 64, asked_at="2026-09-21T14:13:20Z", is_approved=True),
+    UserDecision(id="a" * 8, digest="0" * 64, asked_at="2026-09-21T14:13:20Z", is_approved=True),
     Handled(ids=("a" * 26,)),
     Handover(key="A" * 43),
     Control(action="pause"),
