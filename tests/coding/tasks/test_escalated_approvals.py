@@ -31,7 +31,8 @@ def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
             kay, task, state="waiting", reason=reason, reason_code="check_access_needed"
         )
         items = list_action_items(kay, offline=True)
-        return [item.kind for item in items if "`peer approve " in item.text + item.remedy]
+        command = reason.split("`")[1]
+        return [item.kind for item in items if command in item.text + item.remedy]
 
     homes.open_problem(core, "tool_server", "critical", "hosts", advice, network.clock.wall_ms())
     network.run_rounds(2)
