@@ -206,7 +206,7 @@ def test_task_from_outside_a_squad_waits_for_a_steward(
     assert get_state(task) == "AUTH_REQUIRED"
     cli("tick", "--as", "kay")
     [request] = cli("approve", "--as", "kay", "--json").json
-    cli("steward", decision, request["id"], "--as", "kay")
+    cli("approve", request["id"], "--as", "kay", *["--deny"] * (decision == "deny"))
     client.call("GetTask", id=task["id"])
     if decision == "approve":
         run_agent(cli, lambda peer, task: AttemptOutcome(result="painted"))
