@@ -100,11 +100,12 @@ def test_corrected_call_becomes_a_rule_that_is_listed_and_revoked(laptop: Machin
 @pytest.mark.posix
 @pytest.mark.integration
 def test_edit_survives_a_mistake_and_changes_only_what_was_edited(laptop: Machine) -> None:
+    id = hold_call(laptop, {"text": LETTER, "amount": 5_000, "other": LETTER, "": None})
+
     def edit(script: str, code: int = 0) -> None:
         (laptop.base / "editor.sh").write_text(f'sed \'{script}\' "$1" >"$1.new"; mv "$1.new" "$1"')
         laptop("approve", id, "--edit", env={"VISUAL": f"sh {laptop.base}/editor.sh"}, code=code)
 
-    id = hold_call(laptop, {"text": LETTER, "amount": 5_000, "other": LETTER, "": None})
     edit("", code=2)  # An editor that returns at once approves nothing.
     edit("1,/other/s/four/three/; s/5000/much/", code=2)
     assert [state for state, _ in list_calls(laptop)] == ["held"]

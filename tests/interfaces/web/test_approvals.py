@@ -32,7 +32,7 @@ def test_selected_approvals_are_decided_only_if_all_still_wait(
     web.post("/approvals", 404, decision="deny", **selection, **{"id-aaaaaaaa": "on"})
     assert "my words" in web.post(f"/approvals/{'a' * 8}/approve", 404, **{"value-1": "my words"})
     assert len(laptop("approve", "--json").json) == 3
-    web.post("/approvals", decision="deny", **selection)
+    web.post("/approvals", 303, decision="deny", **selection)
     assert [row["id"] for row in laptop("approve", "--json").json] == ids[2:]
 
 
@@ -60,7 +60,7 @@ def test_call_is_corrected_in_a_browser_and_its_rule_is_revoked(
             browser.check_layout("correction")
             browser.press("Approve")
             browser.check_layout("corrected")
-            wait_until(lambda: laptop("tick") and requests)
+            wait_until(lambda: laptop("tick").exit_code == 0 and requests)
             [body] = [{name: request[name] for name in [*request][:-2]} for request in requests]
             assert body == {"text": f"{LETTER}\nKay", "amount": 500, **untouched}
             [rule] = [row for row in laptop("approve", "--all", "--json").json if not row["fields"]]
