@@ -21,12 +21,12 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import ClassVar, NamedTuple, Self
 
-from peer.channels.bots.markup import StyledText, count_units, parse_markdown
+from peer.channels.bots.markup import Span, StyledText, count_units, join_texts, parse_markdown
 from peer.channels.wire import BotAccount
 from peer.home.http import HttpConnectionError, HttpRequestError, send_request
 from soma_protocol.errors import SomaError
 
-MAX_BUTTONS = 5
+MAX_BUTTONS = 20
 MAX_BUTTON_DATA_BYTES = 64
 MAX_HEADER_CHARS = 300
 WAIT_S = 25
@@ -35,6 +35,8 @@ UPLOAD_TIMEOUT_S = 300
 PAIRING_MESSAGE = re.compile(r"(?:/start )?(pair-[0-9a-f]{12})", re.IGNORECASE)
 UNUSABLE_MESSAGE = "Nothing was done: only text and files can be used."
 _PAIRING_ENTRY = "Show the help (paired %Y-%m-%d %H:%M:%S UTC)"
+_BLANK_NUMBER = ", part 0000 of 0000"
+_CONTINUATION = "| "
 _MAX_DESCRIPTION_CHARS = 100
 _MAX_FILE_NAME_BYTES = 120
 
@@ -81,6 +83,9 @@ class OutgoingMessage(NamedTuple):
             `Event.replied_text` starts with it whichever part the user replies to.
         is_markdown: Whether to render the text. A link still shows its address.
         footer: Literal lines below the text.
+        spans: The styles of a literal text.
+        is_numbered: Whether the header of each of several parts has its number, so that the last
+            cannot pass for the whole. The rest of a divided line is then quoted, too.
     """
 
     text: str
@@ -89,6 +94,8 @@ class OutgoingMessage(NamedTuple):
     header: str = ""
     is_markdown: bool = False
     footer: str = ""
+    spans: Sequence[Span] = ()
+    is_numbered: bool = False
 
 
 class MessagePart(NamedTuple):
@@ -199,7 +206,9 @@ class Bot(ABC):
         ):
             raise ValueError("the header or the buttons of a message exceed their limits")
         header = StyledText(message.header)
-        body = parse_markdown(message.text) if message.is_markdown else StyledText(message.text)
+        body = StyledText(message.text, tuple(message.spans))
+        if message.is_markdown:
+            body = parse_markdown(message.text)
         if message.footer:
             body = body.add_line(StyledText(message.footer))
         # An override of the direction would show an address or an amount backwards.
@@ -212,13 +221,28 @@ class Bot(ABC):
             else:
                 reason = f"over {self.max_upload_bytes >> 20} MiB" if file.content else "empty"
                 body = body.add_line(StyledText(f"The file {name} was not sent: it is {reason}."))
-        pieces = body.divide(
-            lambda piece: self.measure_text(header.add_line(piece)), self.max_text_units
-        )
-        parts = [*(MessagePart(header.add_line(piece)) for piece in pieces), *files]
+        contents = [header.add_line(piece) for _, piece in self._divide(header, body)]
+        if message.is_numbered and len(contents) > 1:
+            contents = self._number_parts(message.header, body)
+        parts = [*map(MessagePart, contents), *files]
         if header.text and not parts:
             parts = [MessagePart(header)]
         return [*parts[:-1], *(last._replace(buttons=message.buttons) for last in parts[-1:])]
+
+    def _divide(self, header: StyledText, body: StyledText) -> list[tuple[int, StyledText]]:
+        def measure(piece: StyledText) -> int:
+            return self.measure_text(header.add_line(piece))
+
+        return list(body.divide(measure, self.max_text_units))
+
+    def _number_parts(self, header: str, body: StyledText) -> list[StyledText]:
+        pieces = self._divide(StyledText(f"{header}{_BLANK_NUMBER}\n{_CONTINUATION}"), body)
+        contents = []
+        for number, (start, piece) in enumerate(pieces, 1):
+            mark = _CONTINUATION if start and body.text[start - 1] != "\n" else ""
+            heading = StyledText(f"{header}, part {number} of {len(pieces)}\n{mark}")
+            contents.append(join_texts([heading, piece]))
+        return contents
 
     def measure_text(self, content: StyledText) -> int:
         """Return the length that the service counts for a text."""

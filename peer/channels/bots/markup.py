@@ -49,7 +49,7 @@ class StyledText(NamedTuple):
 
     def add_line(self, line: StyledText) -> StyledText:
         """Return this text with another one below it."""
-        return _join([self, line], "\n")
+        return join_texts([self, line], "\n")
 
     def cut(self, start: int, end: int) -> StyledText:
         """Return the characters from `start` up to `end`."""
@@ -60,8 +60,13 @@ class StyledText(NamedTuple):
         )
         return StyledText(self.text[start:end], spans)
 
-    def divide(self, measure: Callable[[StyledText], int], limit: int) -> Iterator[StyledText]:
-        """Yield pieces whose `measure` is within `limit`, ending at breaks where possible."""
+    def divide(
+        self, measure: Callable[[StyledText], int], limit: int
+    ) -> Iterator[tuple[int, StyledText]]:
+        """Yield pieces whose `measure` is within `limit`, each with the index of its start.
+
+        They end at breaks where possible.
+        """
         start = 0
         while start < len(self.text):
             piece = self.cut(start, start + limit)
@@ -70,7 +75,7 @@ class StyledText(NamedTuple):
                 breaks = (piece.text.rfind(mark, length // 2, length) + 1 for mark in "\n ")
                 length = next(filter(None, breaks), length)
             if shown := len(piece.text[:length].rstrip()):
-                yield piece.cut(0, shown)
+                yield start, piece.cut(0, shown)
             start += length
 
     def _count_fitting(self, measure: Callable[[StyledText], int], limit: int) -> int:
@@ -113,7 +118,8 @@ def _count_letters(text: str) -> Counter[str]:
     return Counter(filter(str.isalnum, unescape(unquote(text))))
 
 
-def _join(pieces: Iterable[StyledText], separator: str = "") -> StyledText:
+def join_texts(pieces: Iterable[StyledText], separator: str = "") -> StyledText:
+    """Concatenate texts with their styles, with a separator between those that are not empty."""
     text = ""
     spans: list[Span] = []
     for piece in pieces:
@@ -137,27 +143,29 @@ def _render_content(node: SyntaxTreeNode) -> StyledText:
     children = map(_render, node.children)
     match node.type:
         case "root":
-            content = _join(children, "\n\n")
+            content = join_texts(children, "\n\n")
         case "bullet_list" | "ordered_list":
-            content = _join(children, "\n")
+            content = join_texts(children, "\n")
         case "list_item":
             marker = "  " * (node.level // 2) + (f"{node.info}. " if node.info else "• ")
-            content = _join([StyledText(marker), _join(children, "\n")])
+            content = join_texts([StyledText(marker), join_texts(children, "\n")])
         case "blockquote":
-            content = _join([StyledText("> "), _join(children, "\n> ")])
+            content = join_texts([StyledText("> "), join_texts(children, "\n> ")])
         case "table":
             content = _render_table(node)
         case "link" | "image":
-            content = _join(children)
+            content = join_texts(children)
             address = node.attrs.get("href") or node.attrs.get("src")
             if address and address != content.text:
-                content = _join([content, StyledText(f"({address})")], " ")
+                content = join_texts([content, StyledText(f"({address})")], " ")
         case "softbreak" | "hardbreak":
             content = StyledText("\n")
         case "hr":
             content = StyledText("———")
         case _:
-            content = _join(children) if node.children else StyledText(node.content.rstrip("\n"))
+            content = (
+                join_texts(children) if node.children else StyledText(node.content.rstrip("\n"))
+            )
     return content
 
 
@@ -167,13 +175,13 @@ def _render_table(table: SyntaxTreeNode) -> StyledText:
     )
     lengths = [sum(len(cell.text) for cell in row) for row in (titles, *rows)]
     if not rows or lengths[0] * len(rows) > _MAX_TABLE_GROWTH * sum(lengths):
-        return _join((_join_cells(row) for row in (titles, *rows)), "\n")
+        return join_texts((_join_cells(row) for row in (titles, *rows)), "\n")
     lines = []
     for row in rows:
-        cells = (_join(pair, ": ") for pair in zip(titles, row, strict=True) if pair[1].text)
-        lines.append(_join([StyledText("• "), _join(cells, "; ")]))
-    return _join(lines, "\n")
+        cells = (join_texts(pair, ": ") for pair in zip(titles, row, strict=True) if pair[1].text)
+        lines.append(join_texts([StyledText("• "), join_texts(cells, "; ")]))
+    return join_texts(lines, "\n")
 
 
 def _join_cells(row: Iterable[StyledText]) -> StyledText:
-    return _join((cell if cell.text else StyledText("–") for cell in row), "; ")
+    return join_texts((cell if cell.text else StyledText("–") for cell in row), "; ")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import mimetypes
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
@@ -22,6 +22,7 @@ from peer.channels.bots.base import (
     UPLOAD_TIMEOUT_S,
     WAIT_S,
     Bot,
+    Button,
     Event,
     IncomingFile,
     MessagePart,
@@ -48,6 +49,7 @@ _MIN_POLL_INTERVAL_MS = 250  # For a server that does not hold a request.
 _POLL_RETRY_MS = 5_000
 _MAX_RATE_WAIT_MS = 5_000
 _MAX_UPDATES = 100
+_MAX_NARROW_LABEL_CHARS = 16
 # After a week without updates, their numbers start anew. No update is kept for this long.
 _MAX_CURSOR_AGE_DAYS = 3
 _UPDATE_KINDS = ("message", "edited_message", "callback_query")
@@ -80,8 +82,7 @@ class TelegramBot(Bot):
         text, spans = part.content
         fields: Json = {"chat_id": self.account.user}
         if part.buttons:
-            row = [{"text": label, "callback_data": data} for label, data in part.buttons]
-            fields["reply_markup"] = {"inline_keyboard": [row]}
+            fields["reply_markup"] = {"inline_keyboard": _arrange_buttons(part.buttons)}
         if part.file:
             self._call("sendDocument", part.file, caption=text, **fields)
             return
@@ -263,6 +264,14 @@ class TelegramBot(Bot):
             # A wrong `telegram.chat` has no code of its own.
             is_permanent=is_refused and "chat not found" not in reason,
         )
+
+
+def _arrange_buttons(buttons: Sequence[Button]) -> list[list[Json]]:
+    """Return rows that a phone can show without shortening their labels."""
+    is_narrow = all(len(button.label) <= _MAX_NARROW_LABEL_CHARS for button in buttons)
+    keys = [{"text": label, "callback_data": data} for label, data in buttons]
+    width = 2 if is_narrow else 1
+    return [keys[start : start + width] for start in range(0, len(keys), width)]
 
 
 def _get(value: object, *path: str) -> object:

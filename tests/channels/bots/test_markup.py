@@ -17,7 +17,7 @@ TEXTS = st.lists(
 @given(TEXTS)
 def test_the_pieces_of_a_text_fit_and_have_all_of_it(source: str) -> None:
     content = parse_markdown(source)
-    pieces = list(content.divide(lambda piece: len(format_content(piece)), 20))
+    pieces = [piece for _, piece in content.divide(lambda piece: len(format_content(piece)), 20)]
     assert all(len(format_content(piece)) <= 20 for piece in pieces)
     assert "".join("".join(piece.text for piece in pieces).split()) == "".join(content.text.split())
 
