@@ -70,6 +70,7 @@ from peer.membership.join import (
 from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession
 from peer.platform.deletion import delete_tree
+from peer.trust.approvals.kinds import request_rule_update
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
 from peer.trust.governance.refresh import refresh_documents
@@ -327,6 +328,7 @@ def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]
         else:
             claim_shared_folder(host, plan.name)
             join_agent(host, plan.name, lambda database: _store_new_agent(host, database, plan))
+    request_rule_update(host)
     return created_files, warnings
 
 
@@ -449,6 +451,7 @@ def join_agent(host: LocalPeer, name: str, fill_database: Callable[[Home], None]
         voucher = (host.name, host.signer)
         register_peer(identity, database, network.share, signer, host.clock, host=voucher)
     set_muted_in_agents(host.folder, list_muted(host.home))
+    request_rule_update(host)
 
 
 def _store_new_agent(host: LocalPeer, database: Home, plan: AgentPlan) -> None:

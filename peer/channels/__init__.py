@@ -3,6 +3,7 @@
 bots               The interface of a chat service, and one module for each service.
 notification       A text for the user, and the hooks through which extensions add theirs.
 formatting         A notification as a chat message, with its reference and buttons.
+approval_messages  An approval as a chat message, and the data of its buttons.
 targets            The bots, and the services and webhooks in the setting `notify.urls`.
 delivery           Send each notification once per target, with retries.
 target_state       The record of what each target has received.

@@ -7,29 +7,25 @@ Untrusted text never starts a part with a bracket, and never gets a button.
 
 from __future__ import annotations
 
-import hashlib
 import re
-from datetime import datetime
 from typing import NamedTuple
 
-from peer.channels.bots.base import Bot, Button, MessagePart, OutgoingFile, OutgoingMessage
-from peer.channels.bots.markup import StyledText, parse_markdown
+from peer.channels.approval_messages import format_approval
+from peer.channels.bots.base import Bot, MessagePart, OutgoingFile, OutgoingMessage
+from peer.channels.bots.markup import parse_markdown
 from peer.channels.notification import Notification
 from peer.home.sanitize import sanitize_text
-from peer.home.text import format_timestamp, one_line
-from peer.trust.approvals.kinds import ID_CHARS, suggest_decision
-from peer.trust.approvals.store import Approval
-from soma_protocol import canonical
+from peer.home.text import one_line
 from soma_protocol.errors import SomaError
-from soma_protocol.messages import UserDecision
+from soma_protocol.records import replace
 
-MAX_APPROVAL_CHARS = 16_000  # An approval has only the start of a longer call.
 _MAX_HEADING_CHARS = 200
 _TAG = re.compile(
     r"\[(?:(?P<command>/\w+ \w{8}) TEXT|(?P<author>[\w.-]+) #(?P<id>\w{8})"
     r"|(?:to|about|approval for) (?P<agent>[\w.-]+))\]"
 )
-_BUTTON_DATA = re.compile(r"([yn]):([\w-]{43})([0-9a-f]{8})([0-9a-f]{1,10})", re.ASCII)
+_APPROVAL_TAG = re.compile(r"\[approval(?: for [\w.-]+)?\](?: (?P<id>[a-z2-7]{8,}))?")
+_DIALOG_TAG = re.compile(r"\[deciding(?: (?P<id>[a-z2-7]{8,}))?(?: field (?P<field>\w{8}))?\]")
 
 
 class Reference(NamedTuple):
@@ -40,22 +36,31 @@ class Reference(NamedTuple):
         message_id: The start of the ID of that agent's message.
         command: Instead, the command and the ID that the reply's text completes.
         is_approval: Whether the message asks for a decision, which no reply makes.
+        is_dialog: Whether it is a step of a correction or a decision. No agent gets the reply.
+        approval_id: The short ID of the approval that it is about.
+        field_hash: The `hash_field` of the field whose new text it asks for.
     """
 
     agent: str = ""
     message_id: str = ""
     command: str = ""
     is_approval: bool = False
+    is_dialog: bool = False
+    approval_id: str = ""
+    field_hash: str = ""
 
 
 def parse_reference(replied_text: str) -> Reference:
     """Return the reference that starts a message of the bot, or an empty one."""
-    tag = _TAG.match(replied_text)
-    is_approval = replied_text.startswith(("[approval]", "[approval for "))
-    if tag is None:
-        return Reference(is_approval=is_approval)
-    agent = tag["author"] or tag["agent"] or ""
-    return Reference(agent, tag["id"] or "", tag["command"] or "", is_approval)
+    if tag := _DIALOG_TAG.match(replied_text):
+        return Reference(is_dialog=True, approval_id=tag["id"] or "", field_hash=tag["field"] or "")
+    reference = Reference()
+    if tag := _TAG.match(replied_text):
+        agent = tag["author"] or tag["agent"] or ""
+        reference = Reference(agent, tag["id"] or "", tag["command"] or "")
+    if tag := _APPROVAL_TAG.match(replied_text):
+        return reference._replace(is_approval=True, approval_id=tag["id"] or "")
+    return reference
 
 
 def format_reply(text: str, agent: str = "") -> OutgoingMessage:
@@ -69,7 +74,7 @@ def format_notification(bot: Bot, notification: Notification) -> list[MessagePar
     """Return the parts to send for a notification, with its reference, files and buttons."""
     text, agent = notification.text, notification.agent
     if notification.approval or (notification.item and notification.item.kind == "approval"):
-        return _number_parts(bot, _format_approval(notification))
+        return bot.split(_format_approval(notification))
     if agent and notification.message_id:
         message = _format_agent_text(f"[{agent} #{notification.message_id[:8]}]", text)
     elif notification.reply:
@@ -80,18 +85,6 @@ def format_notification(bot: Bot, notification: Notification) -> list[MessagePar
         message = format_reply(text)
     message = message._replace(footer=notification.action_text)
     return bot.split(_attach_files(bot, message, notification))
-
-
-def _number_parts(bot: Bot, message: OutgoingMessage) -> list[MessagePart]:
-    """Split a literal text so that its last part, with the buttons, cannot pass for all of it."""
-    if len(parts := bot.split(message)) == 1:
-        return parts
-    blank = ", part 0000 of 0000"
-    parts = bot.split(message._replace(header=message.header + blank))
-    for index, part in enumerate(parts):
-        text = part.content.text.replace(blank, f", part {index + 1} of {len(parts)}", 1)
-        parts[index] = part._replace(content=StyledText(text))
-    return parts
 
 
 def _format_agent_text(tag: str, text: str) -> OutgoingMessage:
@@ -119,47 +112,12 @@ def _attach_files(bot: Bot, message: OutgoingMessage, source: Notification) -> O
 
 
 def _format_approval(notification: Notification) -> OutgoingMessage:
-    """Show an approval literally, with a button to approve it only if all of it is visible."""
-    request = notification.approval
-    header = f"[approval for {notification.agent}]" if notification.agent else "[approval]"
+    approval, agent = notification.approval, notification.agent
+    if approval is not None and approval.decider == "user":
+        return format_approval(replace(approval, agent=agent))
     text = "\n".join(map(sanitize_text, notification.text.split("\n")))
-    if request is None or request.decider != "user":
-        return OutgoingMessage(f"{text}\nThis cannot be approved in a chat.", header=header)
-    buttons = [Button("Deny", _encode_decision(request, "n"))]
-    if request.obstacle:
-        text += "\nThis cannot be approved in a chat."
-    elif len(request.text) > MAX_APPROVAL_CHARS:
-        text += f"\nThis is too long to approve here; run `peer approve` on {request.sender}."
-    else:
-        text = text.removesuffix(f"\n→ {suggest_decision(request)}")
-        buttons.insert(0, Button("Approve", _encode_decision(request, "y")))
-    return OutgoingMessage(text, buttons=buttons, header=f"{header} {request.id}")
-
-
-def hash_name(name: str) -> str:
-    """Return eight characters that stand for a name or an ID in the data of a button."""
-    return hashlib.sha256(name.encode()).hexdigest()[:8]
-
-
-def _encode_decision(request: Approval, verdict: str) -> str:
-    digest = canonical.encode_base64(bytes.fromhex(request.digest))
-    asked_at_s = int(datetime.fromisoformat(request.at).timestamp())
-    return f"{verdict}:{digest}{hash_name(request.sender)}{asked_at_s:x}"
-
-
-def parse_decision(button_data: str) -> tuple[str, UserDecision] | None:
-    """Return the `hash_name` of an approval's host and the decision, or None for another button.
-
-    Raises:
-        RuleError: The digest is malformed.
-    """
-    match = _BUTTON_DATA.fullmatch(button_data)
-    if match is None:
-        return None
-    digest = canonical.decode_base64(match[2], 32)
-    return match[3], UserDecision(
-        id=canonical.encode_base32(digest)[:ID_CHARS],
-        digest=digest.hex(),
-        asked_at=format_timestamp(int(match[4], 16) * 1000),
-        is_approved=match[1] == "y",
+    return OutgoingMessage(
+        f"{text}\nThis cannot be approved in a chat.",
+        header=f"[approval for {agent}]" if agent else "[approval]",
+        is_numbered=True,
     )

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from peer.channels.bots.base import Bot, Button, IncomingFile, OutgoingMessage
+from peer.channels.bots.markup import Span
 from peer.channels.state_keys import CHAT_PROGRESS
 from peer.home.local_peer import LocalPeer
 
@@ -53,6 +54,11 @@ class Progress(NamedTuple):
         agent: The agent to which the user last wrote.
         last_messages: The ID of each agent's last unanswered message at that time.
         decided: The latest approvals that buttons have decided, each as its ID and time.
+        corrections: By `identify_approval`, the user's new text for each field of an approval.
+        prompts: By an approval's short ID, the `hash_field` of the field whose new text is awaited,
+            or "" while the user chooses the field.
+        batches: By the ID in the data of a button, the approvals that it decides together, each as
+            `identify_approval` and `hash_corrections`.
     """
 
     cursor: str = ""
@@ -63,6 +69,9 @@ class Progress(NamedTuple):
     agent: str = ""
     last_messages: Mapping[str, str] = {}
     decided: Sequence[str] = ()
+    corrections: Mapping[str, Mapping[str, str]] = {}
+    prompts: Mapping[str, str] = {}
+    batches: Mapping[str, Sequence[str]] = {}
 
 
 class Chat:
@@ -82,7 +91,9 @@ class Chat:
             for draft in map(Draft._make, stored.drafts)
         ]
         replies = [
-            reply._replace(buttons=[*map(Button._make, reply.buttons)])
+            reply._replace(
+                buttons=[*map(Button._make, reply.buttons)], spans=[*map(Span._make, reply.spans)]
+            )
             for reply in map(OutgoingMessage._make, stored.replies)
         ]
         return stored._replace(drafts=drafts, replies=replies)

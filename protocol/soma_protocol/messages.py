@@ -389,6 +389,7 @@ class OpenApproval:
         fields: A JSON object with the decoded fields of a call, or "". It is text, because a value
             may be a fraction.
         is_correctable: Whether a decision may change the fields.
+        request_title: The start of the request's first message, or "".
     """
 
     id: ApprovalId
@@ -406,6 +407,7 @@ class OpenApproval:
     purpose: Line = ""
     fields: Text = ""
     is_correctable: bool = False
+    request_title: Line = ""
 
 
 @record(kw_only=True)
@@ -418,10 +420,14 @@ class FieldCorrection:
 
 @record(kw_only=True)
 class OpenApprovals:
-    """The `ids` of all of a machine's open requests, and one that is `new` to the recipient."""
+    """The `ids` of all of a machine's open requests, and one that is `new` to the recipient.
+
+    With `lists_rules`, they are instead the rules of its agents, which a denial revokes.
+    """
 
     ids: Annotated[tuple[ApprovalId, ...], AtMost(limits.open_approvals_max)]
     new: OpenApproval | None = None
+    lists_rules: bool = False
 
 
 @record(kw_only=True)

@@ -21,12 +21,10 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import format_count, format_minute, format_timestamp, one_line
 from peer.trust.approvals.fields import format_value
-from peer.trust.approvals.kinds import build_approval, format_id
+from peer.trust.approvals.kinds import RULE_KIND, build_approval, format_id
 from peer.trust.approvals.store import Approval, DecisionOptions
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
-
-RULE = "rule"  # The kind of a rule's approval.
 
 
 def load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | None:
@@ -107,7 +105,9 @@ def build_rule_approval(
     """Return the entry for a rule in the list of approvals, without its use."""
     subject = f"{agent.name}/{connection.name}/{hash_rule(rule)}"
     summary = f"{agent.name} may change something in {connection.name} without asking"
-    approval = build_approval(host, RULE, subject, summary, describe_rule(rule), agent=agent.name)
+    approval = build_approval(
+        host, RULE_KIND, subject, summary, describe_rule(rule), agent=agent.name
+    )
     return replace(approval, state="approved")
 
 

@@ -5,7 +5,11 @@ to the user's other machines, and tells them whenever the set of open ones chang
 copies as the kind `remote`. A decision travels back as an item that the user has written in person.
 
 The host stores the first such decision in the transaction that receives it, and applies it in a
-later step of the tick. Each step can be repeated, so a kill loses nothing.
+later step of the tick. Each step can be repeated, so a kill loses nothing. It answers with a note
+if the decision fails, or adds or revokes a rule.
+
+The rules of a host's agents travel in the same way, as a second set (ASK-23). Their copies are
+never open, and lack the use of a rule, so that a call causes no message.
 """
 
 from __future__ import annotations
@@ -20,10 +24,19 @@ from peer.home.caller import get_agent_name, require_user
 from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import Row, one_line
+from peer.home.text import Row, format_count, one_line, truncate
 from peer.trust.approvals.decisions import apply_decision, lock_decisions
-from peer.trust.approvals.kinds import REMOTE_KIND, ApprovalKind, load_kind
+from peer.trust.approvals.kinds import (
+    REMOTE_KIND,
+    RULE_KIND,
+    ApprovalKind,
+    format_id,
+    load_kind,
+    request_rule_update,
+)
+from peer.trust.approvals.presentation import escape_line
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.members import find_epoch, has_left, is_stolen_key
 from peer.trust.policy import list_own_machines
@@ -44,7 +57,7 @@ from soma_protocol.messages import (
     PendingApprovals,
     UserDecision,
 )
-from soma_protocol.records import replace
+from soma_protocol.records import NamedTuple, replace
 
 MAX_APPROVAL_BYTES = 36_000  # In base64 and with the IDs of all others, it fits into one item.
 RESEND_DAYS = 7  # A message can expire while its recipient is off.
@@ -53,11 +66,14 @@ _ALREADY_CLOSED = (
     "it was already decided or withdrawn. If you have just replaced or restored this machine, "
     "this may be a copy of a decision that did take effect"
 )
-_SENT = "sent"  # The state of a copy whose decision is on its way.
+_MAX_LINE_CHARS = 14_000  # The sentence of a rule must fit into one item.
+_DECIDED = "decided"  # The state of a copy whose decision is on its way.
+_IN_EFFECT = "in effect"  # The stored state of a rule's copy, which is listed as `approved`.
+_DETAILS = ("agent", "request", "request_title", "requester", "purpose", "is_correctable")
 
 
 class RemoteApprovals(ApprovalKind):
-    """The copies of the approvals that are open on the user's other machines."""
+    """The copies of the open approvals, and of the rules, on the user's other machines."""
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield the copies whose host is still one of the user's machines."""
@@ -65,59 +81,123 @@ class RemoteApprovals(ApprovalKind):
             host = copy.details["host"]
             if not _is_own_machine(self.peer, host, copy.details["key"]):
                 continue
+            if is_rule(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
+                continue
             notes, obstacle = copy.details["notes"], ""
-            if copy.state == _SENT:
-                effect = f"it takes effect when {host} receives it, unless another was first"
-                notes = [f"your {copy.details['decision']} is sent; {effect}"]
+            if copy.state == _DECIDED:
+                notes = [copy.details["decision"]]
             elif copy.details["is_cut"]:
-                obstacle = f"this is only its start; to read all, run `peer approve` on {host}"
-            agent, request = (copy.details.get(name, "") for name in ("agent", "request"))
+                command = "peer approve --all" if is_rule(copy) else "peer approve"
+                obstacle = f"this is only its start; to read all, run `{command}` on {host}"
+            if copy.state == _IN_EFFECT and obstacle:
+                notes, obstacle = [obstacle], ""
             yield replace(
                 copy,
+                state="approved" if copy.state == _IN_EFFECT else copy.state,
                 sender=host,
-                agent=agent,
-                request=request,
                 notes=tuple(notes),
                 obstacle=obstacle,
-                requester=copy.details["requester"],
-                purpose=copy.details["purpose"],
-                fields=copy.details["fields"],
-                is_correctable=copy.details["is_correctable"],
+                **{name: copy.details[name] for name in (*_DETAILS, "fields")},
             )
 
     def decide(self, approval: Approval) -> None:
-        """Send the decision to the approval's host."""
-        self.approve_fields(approval, NO_OPTIONS)
+        """Send the decision to the approval's host. Approving a rule again changes nothing."""
+        if not (is_rule(approval) and approval.state == "approved"):
+            self.approve_fields(approval, NO_OPTIONS)
 
     def approve_fields(self, approval: Approval, options: DecisionOptions) -> Approval:
         """Send the decision to the approval's host, which applies the options."""
-        store = self.peer.home[ApprovalStore]
-        is_approved = approval.state == "approved"
-
-        def mark_sent() -> None:
-            if not store.select(kind=REMOTE_KIND, subject=approval.subject, state="open"):
-                raise UsageError(
-                    "this approval is already decided",
-                    f"see `peer approve --all` on {approval.sender}",
-                )
-            details = approval.details | {"decision": "approval" if is_approved else "denial"}
-            store.save(replace(approval, state=_SENT, details=details))
-
-        body = UserDecision(
-            id=approval.id,
-            digest=approval.digest,
-            asked_at=approval.at,
-            is_approved=is_approved,
-            is_lasting=approval.is_lasting,
-            reason=one_line(approval.reason, limits.line_chars_max),
-            corrections=tuple(
-                FieldCorrection(name=name, text=text) for name, text in options.corrections.items()
-            ),
-            max_fields=options.max_fields,
-            any_fields=options.any_fields,
+        decision = build_decision(
+            approval, options, approve=approval.state == "approved", always=approval.is_lasting
         )
-        send_items(self.peer, [approval.sender], [body], priority=1, in_transaction=mark_sent)
+        decision = replace(decision, reason=one_line(approval.reason, limits.line_chars_max))
+        try:
+            _send_decision(self.peer, approval.sender, decision, lambda: None)
+        except _DecidedError:
+            remedy = f"see `peer approve --all` on {approval.sender}"
+            raise UsageError("this approval is already decided", remedy) from None
         return approval
+
+
+class _DecidedError(NotFoundError):
+    """This machine has already sent a decision about an approval."""
+
+
+def is_rule(approval: Approval) -> bool:
+    """Return whether an approval stands for a rule, on this machine or on another."""
+    return RULE_KIND in (approval.kind, approval.details.get("kind"))
+
+
+def list_rules(peer: LocalPeer) -> list[Approval]:
+    """Return the rules of the agents on all of the user's machines, by agent.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+    """
+    require_user(peer.caller, "list the rules")
+    kinds = (load_kind(peer, RULE_KIND), RemoteApprovals(peer))
+    rules = [each for kind in kinds for each in kind.list_approvals() if is_rule(each)]
+    return sorted(rules, key=lambda rule: rule.agent)
+
+
+def _is_hosted_by(peer: LocalPeer, agent: str, host: str) -> bool:
+    """Return whether an agent has neither left nor moved. A lost host cannot report that."""
+    is_there = get_authorization(peer).get_host(agent) == host
+    return is_there and not has_left(peer, peer.full_address(agent))
+
+
+def build_decision(
+    approval: Approval,
+    options: DecisionOptions = NO_OPTIONS,
+    *,
+    approve: bool,
+    always: bool = False,
+) -> UserDecision:
+    """Return the message that decides exactly an approval. See `decide` for the arguments."""
+    return UserDecision(
+        id=approval.id,
+        digest=approval.digest,
+        asked_at=approval.at,
+        is_approved=approve,
+        is_lasting=always,
+        corrections=tuple(
+            FieldCorrection(name=name, text=text) for name, text in options.corrections.items()
+        ),
+        max_fields=options.max_fields,
+        any_fields=options.any_fields,
+    )
+
+
+def _send_decision(
+    peer: LocalPeer, host: str, decision: UserDecision, in_transaction: Callable[[], None]
+) -> None:
+    """Send a decision, and mark the approval's copy if this machine has one."""
+    store = peer.home[ApprovalStore]
+
+    def mark_decided() -> None:
+        for copy in store.select(kind=REMOTE_KIND, subject=f"{host}/{decision.id}"):
+            if not _is_about(decision, copy):
+                continue
+            if copy.state == _DECIDED:
+                raise _DecidedError(f"you have already decided {format_id(copy)}")
+            note = _describe_transit(copy, host, decision)
+            store.save(replace(copy, state=_DECIDED, details=copy.details | {"decision": note}))
+        peer.home.state.put(state_keys.DECISION_SENT_AT[host], peer.clock.wall_ms())
+        in_transaction()
+
+    send_items(peer, [host], [decision], priority=1, in_transaction=mark_decided)
+
+
+def _describe_transit(copy: Approval, host: str, decision: UserDecision) -> str:
+    if is_rule(copy):
+        return f"your revocation is on its way; the rule applies until {host} confirms in a message"
+    noun = "approval" if decision.is_approved else "denial"
+    if decision.corrections:
+        noun += f" with {format_count(len(decision.corrections), 'correction')}"
+    text = f"your {noun} is on its way; it takes effect when {host} receives it"
+    if decision.is_lasting:
+        return f"{text}, which then confirms the rule in a message"
+    return f"{text}, unless another was first"
 
 
 def decide_shown_approval(
@@ -128,7 +208,7 @@ def decide_shown_approval(
     Args:
         peer: The local peer.
         host: The name of the approval's host, which is this or another of the user's machines.
-        decision: The decision, which the host compares with its open approvals.
+        decision: The decision, which the host compares with its open approvals and its rules.
         in_transaction: Called in the transaction that queues the decision for another machine.
 
     Returns:
@@ -140,27 +220,21 @@ def decide_shown_approval(
         UsageError: It can only be denied, or applying the decision has failed.
     """
     require_user(peer.caller, "decide an approval")
-    store = peer.home[ApprovalStore]
-    closed = f"the approval {decision.id} is already decided, has changed or was withdrawn"
-
-    def mark_sent() -> None:
-        for copy in store.select(kind=REMOTE_KIND, subject=f"{host}/{decision.id}"):
-            if (copy.digest, copy.at) != (decision.digest, decision.asked_at):
-                continue
-            if copy.state == _SENT:
-                raise NotFoundError(closed)
-            noun = "approval" if decision.is_approved else "denial"
-            store.save(replace(copy, state=_SENT, details=copy.details | {"decision": noun}))
-        in_transaction()
-
     with lock_decisions(peer):
         if host != peer.name:
-            send_items(peer, [host], [decision], priority=1, in_transaction=mark_sent)
+            _send_decision(peer, host, decision, in_transaction)
             return None
-        approval = _find_open_approval(peer, decision)
+        approval = _find_subject(peer, decision)
         if approval is None:
-            raise NotFoundError(closed)
+            raise NotFoundError(
+                f"{shorten_id(decision)} is already decided, has changed or was withdrawn"
+            )
         return _apply_user_decision(peer, approval, decision)
+
+
+def shorten_id(decision: UserDecision) -> str:
+    """Return the ID under which the user knows the approval that a decision is about."""
+    return format_id(Approval(decision.id, REMOTE_KIND, "", decision.digest))
 
 
 def _apply_user_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> Approval:
@@ -204,17 +278,37 @@ def _list_shared_approvals(peer: LocalPeer) -> list[Approval]:
     ]
 
 
+def _list_shared_rules(peer: LocalPeer) -> list[Approval]:
+    """Return the first rules of the local agents, without their use."""
+    rules = list({each.id: each for each in load_kind(peer, RULE_KIND).list_approvals()}.values())
+    notes = [f"to see its use, run `peer approve --all` on {peer.name}"]
+    if len(rules) > limits.open_approvals_max:
+        notes.append(f"that machine has over {limits.open_approvals_max} rules, and lists the rest")
+    return [replace(rule, notes=tuple(notes)) for rule in rules[: limits.open_approvals_max]]
+
+
 def share_approvals(peer: LocalPeer) -> None:
-    """Queue for each of the user's other machines the changes since its last message."""
+    """Queue for each of the user's other machines the changes to the open approvals."""
+    _share_changes(peer, lists_rules=False)
+
+
+def share_rules(peer: LocalPeer) -> None:
+    """Queue for each of the user's other machines the changes to the rules. This is slow."""
+    _share_changes(peer, lists_rules=True)
+
+
+def _share_changes(peer: LocalPeer, *, lists_rules: bool) -> None:
     state = peer.home.state
+    stamp_keys = state_keys.SHARED_RULES if lists_rules else state_keys.SHARED_APPROVALS
     names = [
         name for name in list_own_machines(peer) if not has_left(peer, peer.full_address(name))
     ]
-    approvals = _list_shared_approvals(peer) if names else []
-    for name in sorted({*names, *state.list_suffixes(state_keys.SHARED_APPROVALS)}):
-        stamp_key = state_keys.SHARED_APPROVALS[name]
+    list_shared = _list_shared_rules if lists_rules else _list_shared_approvals
+    approvals = list_shared(peer) if names else []
+    listing = OpenApprovals(ids=tuple(each.id for each in approvals), lists_rules=lists_rules)
+    for name in sorted({*names, *state.list_suffixes(stamp_keys)}):
         key = find_encryption_key(peer, peer.full_address(name)) if name in names else None
-        previous = state.get(stamp_key)
+        previous = state.get(stamp_keys[name])
         epoch = find_epoch(peer, peer.full_address(name))
         context = (key, peer.signer.key, epoch, state.age_days // RESEND_DAYS)
         stamps = [_make_stamp(context, approval) for approval in approvals] if key else []
@@ -225,24 +319,24 @@ def share_approvals(peer: LocalPeer) -> None:
             if key is not None:
                 pairs = zip(approvals, stamps, strict=True)
                 new = [approval for approval, stamp in pairs if stamp not in (previous or "")]
-                _send_approvals(peer, name, key, new, [approval.id for approval in approvals])
-            state.put_all({stamp_key: current})
+                _send_approvals(peer, name, key, new, listing)
+            state.put_all({stamp_keys[name]: current})
 
 
 def _make_stamp(context: object, approval: Approval) -> str:
-    content = (context, approval.id, approval.at, approval.notes)
+    content = (context, approval.id, "" if is_rule(approval) else approval.at, approval.notes)
     return hashlib.sha256(ascii(content).encode()).hexdigest()[:16]
 
 
 def _send_approvals(
-    peer: LocalPeer, name: str, key: str, new: Sequence[Approval], open_ids: Sequence[str]
+    peer: LocalPeer, name: str, key: str, new: Sequence[Approval], listing: OpenApprovals
 ) -> None:
     """Queue one message for each new approval, or else one with only the IDs."""
     address = peer.full_address(name)
     pairwise_key = derive_pairwise_key(derive_decryption_key(peer.signer), key)
     described: list[OpenApproval | None] = [*map(_describe_approval, new)]
     for approval in described or [None]:
-        plaintext = canonical.encode(wire.dump(OpenApprovals(ids=tuple(open_ids), new=approval)))
+        plaintext = canonical.encode(wire.dump(replace(listing, new=approval)))
         data = encrypt_file(pairwise_key, _build_context(peer, peer.address, address), plaintext)
         send_update(peer, address, PendingApprovals(ciphertext=canonical.encode_base64(data)))
 
@@ -262,6 +356,7 @@ def _describe_approval(approval: Approval) -> OpenApproval:
         text=text,
         agent=approval.agent,
         request=approval.request,
+        request_title=fit(approval.request_title),
         requester=fit(approval.requester),
         purpose=fit(approval.purpose),
         fields=json.dumps(approval.fields, ensure_ascii=False) if approval.fields else "",
@@ -310,21 +405,12 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
     new = message.new
     for copy in store.select(kind=REMOTE_KIND):
         is_replaced = new is not None and new.id == copy.id  # Its agent may have a new host.
-        if is_replaced or (copy.details["host"] == host and copy.id not in message.ids):
+        is_covered = copy.details["host"] == host and is_rule(copy) == message.lists_rules
+        if is_replaced or (is_covered and copy.id not in message.ids):
             store.delete(kind=REMOTE_KIND, subject=copy.subject)
     if new is not None and not store.select(id=new.id, state="open"):
-        details = {
-            "host": host,
-            "key": key,
-            "kind": new.kind,
-            "agent": new.agent,
-            "request": new.request,
-            "is_cut": new.is_cut,
-            "requester": new.requester,
-            "purpose": new.purpose,
-            "fields": _decode_fields(new.fields),
-            "is_correctable": new.is_correctable,
-        }
+        details = {name: getattr(new, name) for name in (*_DETAILS, "kind", "is_cut")}
+        details |= {"host": host, "key": key, "fields": _decode_fields(new.fields)}
         store.save(
             Approval(
                 new.id,
@@ -333,6 +419,7 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
                 new.digest,
                 new.summary,
                 new.text,
+                state=_IN_EFFECT if new.kind == RULE_KIND else "open",
                 at=new.asked_at,
                 details=details | {"lasting": new.lasting, "notes": list(new.notes)},
             )
@@ -371,32 +458,79 @@ def apply_received_decisions(peer: LocalPeer) -> None:
     for index, entry in enumerate(entries):
         decision = wire.trusted(UserDecision, entry["body"])
         with lock_decisions(peer):
-            if approval := _find_open_approval(peer, decision):
+            if approval := _find_subject(peer, decision):
                 with peer.home.transaction():  # After a kill, it is not reported as too late.
-                    _save_decisions(peer, [entry | {"is_begun": True}, *entries[index + 1 :]])
-                failure = _try_decision(peer, approval, decision)
+                    marks = {"is_begun": True, "is_rule": is_rule(approval)}
+                    _save_decisions(peer, [entry | marks, *entries[index + 1 :]])
+                report = _try_decision(peer, approval, decision)
+            elif entry.get("is_begun"):
+                report = _Report(_describe_interruption(peer, decision, entry))
             else:
-                failure = "" if entry.get("is_begun") else _ALREADY_CLOSED
+                report = _report_failure(decision, _ALREADY_CLOSED)
         with peer.home.transaction():
             _save_decisions(peer, entries[index + 1 :])
-            if failure:
-                noun = "approval" if decision.is_approved else "denial"
-                text = f"Your {noun} of {decision.id} had no effect: {failure}."
-                send_update(peer, peer.full_address(entry["from"]), Note(text=text))
-                # That machine gets all open approvals again, which corrects its copies.
+            if report.text:
+                send_update(peer, peer.full_address(entry["from"]), Note(text=report.text))
+            if report.is_failure:  # That machine gets all copies again, which corrects them.
                 peer.home.state.put(state_keys.SHARED_APPROVALS[entry["from"]], "outdated")
+            if report.is_failure and not decision.is_approved:
+                peer.home.state.put(state_keys.SHARED_RULES[entry["from"]], "outdated")
+            if report.text:
+                request_rule_update(peer)
 
 
-def _find_open_approval(peer: LocalPeer, decision: UserDecision) -> Approval | None:
-    decided = (decision.id, decision.digest, decision.asked_at)
-    approvals = _list_shared_approvals(peer)
-    return next((each for each in approvals if (each.id, each.digest, each.at) == decided), None)
+class _Report(NamedTuple):
+    """The note for the machine that has sent a decision, or "" if it needs none."""
+
+    text: str
+    is_failure: bool = False
 
 
-def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> str:
-    """Apply a decision, and return the reason if it is refused."""
+def _is_about(decision: UserDecision, approval: Approval) -> bool:
+    """Return whether a decision names an approval. A rule has no time, and can only be denied."""
+    if (approval.id, approval.digest) != (decision.id, decision.digest):
+        return False
+    return not decision.is_approved if is_rule(approval) else approval.at == decision.asked_at
+
+
+def _find_subject(peer: LocalPeer, decision: UserDecision) -> Approval | None:
+    """Return the open approval or the rule on this machine that a decision is about."""
+    rules = () if decision.is_approved else load_kind(peer, RULE_KIND).list_approvals()
+    candidates = [*_list_shared_approvals(peer), *rules]
+    return next((each for each in candidates if _is_about(decision, each)), None)
+
+
+def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> _Report:
     try:
-        _apply_user_decision(peer, approval, decision)
+        decided = _apply_user_decision(peer, approval, decision)
     except (HumanNeededError, NotFoundError, UsageError) as error:
-        return error.problem
-    return ""
+        advice = "To decide again, run `peer approve`, or send /approve in the chat"
+        return _report_failure(decision, f"{error}. {advice}")
+    return _Report(describe_outcome(decided) if decision.is_lasting or is_rule(approval) else "")
+
+
+def _report_failure(decision: UserDecision, reason: str) -> _Report:
+    noun = "approval" if decision.is_approved else "denial"
+    return _Report(f"Your {noun} of {shorten_id(decision)} had no effect: {reason}.", True)
+
+
+def _describe_interruption(peer: LocalPeer, decision: UserDecision, entry: Row) -> str:
+    """Stand in for the confirmation of a rule, which a kill has lost."""
+    if not (decision.is_lasting or entry.get("is_rule")):
+        return ""
+    return (
+        f"{peer.name} restarted as it applied your decision about {shorten_id(decision)}. "
+        "To see the present rules, run `peer approve --all`, or send /rules in the chat."
+    )
+
+
+def describe_outcome(decided: Approval) -> str:
+    """Return the lines that confirm a decision, with any new rule. No call is sent by then."""
+    if is_rule(decided):
+        lines = [f"Revoked the rule {format_id(decided)} of {decided.agent}: {decided.text}"]
+    else:
+        lines = [f"{decided.state.capitalize()} {format_id(decided)}: {decided.summary}"]
+    lines += decided.notes
+    if decided.is_lasting:
+        lines.append("in a chat, /rules lists and revokes rules")
+    return "\n".join(truncate(escape_line(line), _MAX_LINE_CHARS) for line in lines)

@@ -36,7 +36,7 @@ PAIRING_MESSAGE = re.compile(r"(?:/start )?(pair-[0-9a-f]{12})", re.IGNORECASE)
 UNUSABLE_MESSAGE = "Nothing was done: only text and files can be used."
 _PAIRING_ENTRY = "Show the help (paired %Y-%m-%d %H:%M:%S UTC)"
 _BLANK_NUMBER = ", part 0000 of 0000"
-_CONTINUATION = "| "
+_CONTINUATION = "… "
 _MAX_DESCRIPTION_CHARS = 100
 _MAX_FILE_NAME_BYTES = 120
 
@@ -85,7 +85,7 @@ class OutgoingMessage(NamedTuple):
         footer: Literal lines below the text.
         spans: The styles of a literal text.
         is_numbered: Whether the header of each of several parts has its number, so that the last
-            cannot pass for the whole. The rest of a divided line is then quoted, too.
+            cannot pass for the whole. The rest of a divided line is then marked, too.
     """
 
     text: str

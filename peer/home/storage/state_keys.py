@@ -73,6 +73,10 @@ APPROVAL_SALT = TextKey("approval_salt")  # A secret that keeps the IDs of appro
 
 # Owned by peer.bus.mail.approvals.
 SHARED_APPROVALS = KeyFamily(TextKey, "shared_approvals")  # By machine: the stamps of those it has.
+SHARED_RULES = KeyFamily(TextKey, "shared_rules")  # Likewise.
+RULES_VERSION = IntKey("rules_version")  # It grows when the rules of a host's agents may change.
+RULES_STAMP = TextKey("rules_stamp")  # For sharing them.
+DECISION_SENT_AT = KeyFamily(IntKey, "decision_sent_at")  # By machine: the latest.
 RECEIVED_DECISIONS = BytesKey("received_decisions")  # Those that are not yet applied, as JSON.
 
 # Owned by peer.membership.

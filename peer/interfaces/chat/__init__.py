@@ -7,6 +7,9 @@ mail                Those about messages.
 reading             Handle each event of a chat once, and send the replies.
 drafts              The user's messages on their way to agents.
 buttons             The effect of a press.
+approvals           Show approvals, and decide one or several.
+corrections         Ask for the new text of a field.
+rules               Ask for the terms of a new rule, and list and revoke rules.
 commands            The chat's commands.
 operation_commands  Those that are derived from operations.
 pairing             Connect a bot to its owner, for `peer config connect`.

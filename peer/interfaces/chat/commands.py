@@ -16,7 +16,7 @@ from peer.channels.notification import ChatCommand, ChatHooks
 from peer.channels.progress import Chat, Outcome
 from peer.home.extension_points import list_hooks
 from peer.home.text import format_count, format_usd, one_line
-from peer.interfaces.chat import drafts, operation_commands
+from peer.interfaces.chat import approvals, corrections, drafts, operation_commands, rules
 from peer.interfaces.conversation import control_agents, describe_sent
 from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.request_commands import ARGUMENTS, find_joinable_request, run_requests_command
@@ -30,6 +30,8 @@ _OWN_COMMANDS = {
     "/ask": ("AGENT [TEXT]", "Talk to another agent."),
     "/status": ("", "Show what needs you, and your agents."),
     "/requests": (ARGUMENTS, "Show the open requests, or cancel or retry one."),
+    "/approve": ("[ID ...]", "Show the approvals that wait, to decide several at once."),
+    "/rules": ("[AGENT]", "Show what agents may change unasked, or revoke it."),
     "/cancel": ("[AGENT]", "End the current turn of all agents, or of one."),
     "/stop": ("[AGENT]", "Cancel, and pause an agent whose next message waits."),
     "/pause": ("[AGENT]", "Pause the agents on all your machines, or one."),
@@ -37,7 +39,7 @@ _OWN_COMMANDS = {
     "/reply": ("ID TEXT", "Reply to a message or a request."),
     "/help": ("", "List the commands."),
 }
-_ALIASES = {"/start": "/help"}
+_ALIASES = {"/start": "/help", "/approvals": "/approve", "/deny": "/approve"}
 _ACTIONS: dict[str, ControlAction] = {"/cancel": "cancel", "/pause": "pause", "/resume": "resume"}
 _COMMAND = re.compile(r"\s*(/\w+)(?:@\w+)?(?:\s+|$)(.*)", re.DOTALL)
 _MAX_STATUS_ITEMS = 5
@@ -47,6 +49,11 @@ _MAX_STATUS_LINE_CHARS = 160
 def handle_message(chat: Chat, event: Event, outcome: Outcome) -> None:
     """Apply a message and commit its outcome. Raise `SomaError` if it is refused."""
     reference = parse_reference(event.replied_text)
+    is_command = not event.is_forwarded and (
+        _COMMAND.fullmatch(event.text) is not None or _get_word(event) == "stop"
+    )
+    if corrections.handle_text(chat, event, reference, outcome, is_command=is_command):
+        return
     if event.is_forwarded:
         drafts.add_draft(chat, event, outcome, Reference(reference.agent))
         return
@@ -56,16 +63,27 @@ def handle_message(chat: Chat, event: Event, outcome: Outcome) -> None:
         return
     word = _ALIASES.get(match[1].lower(), match[1].lower())
     event = event._replace(text=match[2].strip())
+    if word in ("/ask", "/cancel", "/stop") and chat.load().prompts:
+        chat.save(prompts={})  # The user has turned away from a correction.
     if word in ("/ask", "/reply"):
         _write(chat, word, event, outcome)
+        return
+    _refuse_files(event)
+    if word == "/approve":
+        approvals.show_approvals(chat, event.text.lower().replace(",", " ").split(), outcome)
+    elif word == "/rules":
+        outcome.commit(rules.format_rules(chat, event.text.lower()))
     else:
-        _refuse_files(event)
         outcome.commit(format_reply(_run_command(chat, word, event, outcome)))
+
+
+def _get_word(event: Event) -> str:
+    return "" if event.files else event.text.strip(" \n.!").lower()
 
 
 def _expand(chat: Chat, event: Event, reference: Reference) -> str:
     """Return the command that a text without one stands for, or ""."""
-    word = "" if event.files else event.text.strip(" \n.!").lower()
+    word = _get_word(event)
     if reference.command:
         return f"{reference.command} {event.text}"
     if word == "stop":
@@ -244,6 +262,6 @@ def _format_help() -> str:
                 for word, (arguments, summary) in _list_usages().items()
             ),
             *operation_commands.describe_operations(_list_operations()),
-            "\nButtons decide approvals. A chat cannot use your steward key.",
+            "\nButtons decide and correct approvals. A chat cannot use your steward key.",
         ]
     )

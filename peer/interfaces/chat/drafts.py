@@ -13,8 +13,9 @@ from collections.abc import Collection, Mapping, Sequence
 
 from peer.bus.mail.attachments import MAX_FILE_BYTES, AttachmentSource
 from peer.bus.mail.message import Message
+from peer.channels.approval_messages import hash_name
 from peer.channels.bots.base import MAX_BUTTONS, Button, Event, OutgoingMessage, SendError
-from peer.channels.formatting import Reference, format_reply, hash_name
+from peer.channels.formatting import Reference, format_reply
 from peer.channels.progress import Chat, Draft, Outcome, Progress
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
@@ -66,7 +67,7 @@ def add_draft(chat: Chat, event: Event, outcome: Outcome, reference: Reference) 
         names = [*dict.fromkeys([*likely, *last_messages])]
         outcome.commit(_ask_for_agent(draft, names), drafts=drafts)
         return
-    warning = format_reply("A reply decides nothing. Use the buttons, or `peer approve`.")
+    warning = format_reply("A reply decides and corrects nothing. Use the buttons, or /approve.")
     reply = warning if reference.is_approval else None
     outcome.commit(reply, drafts=drafts, agent=agent, last_messages=_get_ids(last_messages))
 

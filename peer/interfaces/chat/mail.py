@@ -84,6 +84,9 @@ def _report_received(
     needs_user = is_open or (message.agent and not message.auto and is_for_user(peer, message))
     # Each of the user's machines receives a published message.
     senders = frozenset([machine] if message.audience == ALL else [])
+    if is_own and message.auto:  # It confirms a rule, or reports that a decision had no effect.
+        decided_ms = peer.home.state.get(state_keys.DECISION_SENT_AT[peer.short_name(machine)])
+        entry = entry._replace(is_urgent=message.stored_at - decided_ms < _AWAITED_REPLY_MS)
     yield entry._replace(is_chat_only=not needs_user, senders=senders)
 
 

@@ -13,8 +13,9 @@ from datetime import datetime
 from peer.agents.live.presence import is_watched, list_shown
 from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.channels.approval_messages import describe_approval
 from peer.channels.election import list_services_read_by
-from peer.channels.notification import ChatHooks, Notification, build_item_notification, quote_text
+from peer.channels.notification import ChatHooks, Notification, build_item_notification
 from peer.channels.notifier_exchange import load_states
 from peer.channels.silence import build_silence_notification
 from peer.home.action_item import ActionItem
@@ -161,11 +162,10 @@ def _describe_approval(peer: LocalPeer, item: ActionItem, request: Approval | No
         entry = entry._replace(senders=frozenset([asker]))
     if request is None:
         return entry
-    name = request.subject.partition("/")[0]
-    body = quote_text("\n".join([request.text, *request.notes]), max_chars=None)
+    name = request.agent or request.subject.partition("/")[0]
     return entry._replace(
         key=f"approval:{request.id}:{request.at}",
-        text=f"! {request.summary}{body}\n→ {suggest_decision(request)}",
+        text=f"! {describe_approval(request).text}\n→ {suggest_decision(request)}",
         agent=name if get_authorization(peer).get_host(name) else "",
         approval=request,
     )

@@ -126,8 +126,7 @@ def _handle_event(chat: Chat, event: Event) -> None:
         if event.refusal:
             outcome.commit(format_reply(event.refusal))
         elif event.button_data:
-            handle_press(chat, event.button_data, outcome)
-            is_spent = True
+            is_spent = handle_press(chat, event.button_data, outcome)
         elif event.text.strip() or event.files:
             handle_message(chat, event, outcome)
         else:
@@ -160,7 +159,9 @@ def _answer_failure(chat: Chat, outcome: Outcome) -> Iterator[None]:
 def _send_replies(chat: Chat) -> None:
     while (progress := chat.load()).replies:
         reply, *later = progress.replies
-        parts = chat.bot.split(reply._replace(text=open_detector(chat.peer).mask(reply.text)))
+        if (text := open_detector(chat.peer).mask(reply.text)) != reply.text:
+            reply = reply._replace(text=text, spans=())
+        parts = chat.bot.split(reply)
         for index in range(progress.sent_part_count, len(parts)):
             try:
                 chat.bot.send_part(parts[index])

@@ -472,7 +472,7 @@ class _TerminalView:
             self._host, current, approve=approve, reason=reason, always=always, options=options
         )
         del self._approvals[code]
-        outcome = [] if decided.state == "sent" else [decided.state]
+        outcome = [] if decided.state == "decided" else [decided.state]
         outcome += [f"{escape_name(name)} is corrected" for name in options.corrections]
         self._notify(f"approval {code}: {'; '.join([*outcome, *decided.notes])}")
 

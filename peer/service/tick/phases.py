@@ -47,6 +47,7 @@ from peer.trust.governance.authorization import (
     get_authorization,
 )
 from peer.trust.governance.escalations import send_escalations
+from peer.trust.members import find_epoch
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, describe_halts
@@ -281,6 +282,23 @@ def _share_approvals(peer: LocalPeer) -> None:
         share_approvals(peer)
 
 
+def _share_rules(peer: LocalPeer, authorization: Authorization) -> None:
+    """Share the agents' rules if they or the machines may have changed, and else once a day."""
+    state = peer.home.state
+    if not (state.get(state_keys.RULES_VERSION) and authorization.roster):
+        return
+    names = state.list_suffixes(state_keys.SHARED_RULES)
+    epochs = [find_epoch(peer, peer.full_address(name)) for name in names]
+    versions = (state.get(state_keys.RULES_VERSION), authorization.roster.version)
+    stamp = ascii((versions, state.age_days, epochs))
+    if stamp != state.get(state_keys.RULES_STAMP):
+        from peer.bus.mail.approvals import share_rules
+
+        share_rules(peer)
+        with peer.home.transaction(durable=False):
+            state.put(state_keys.RULES_STAMP, stamp)
+
+
 def _stop_early(tick: Tick) -> None:
     tick.is_stopped = True
     tick.report.problems.append(
@@ -334,6 +352,7 @@ def _write_results(tick: Tick) -> None:
         if not get_worker_pool(peer.name):
             withdraw_obsolete_approvals(peer)
             _share_approvals(peer)
+            _share_rules(peer, authorization)
             advance_approvals(peer)
             send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):

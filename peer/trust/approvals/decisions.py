@@ -15,8 +15,10 @@ from peer.trust.approvals.kinds import (
     REMOTE_KIND,
     format_id,
     is_rule,
+    RULE_KIND,
     list_kind_names,
     load_kind,
+    request_rule_update,
     request_update,
 )
 from peer.trust.approvals.mailbox import list_signed_approvals
@@ -197,6 +199,8 @@ def apply_decision(
     kind.start_work()
     if kind.is_shared:
         request_update(peer)
+    if kind.is_shared and (always or approval.kind == RULE_KIND):
+        request_rule_update(peer)
     if approval.kind == REMOTE_KIND:  # Only its host can say that it is approved or denied.
         return next((each for each in kind.list_approvals() if each.id == approval.id), approval)
     current = {(each.id, each.state): each for each in kind.list_approvals()}

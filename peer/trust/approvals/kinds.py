@@ -96,12 +96,13 @@ class ApprovalKind:
 
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
 REMOTE_KIND = "remote"  # A copy of an approval that is open on another machine of the user.
+RULE_KIND = "rule"  # A rule of an agent. It is never open, and denying it revokes it.
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
     "outlet": "peer.agents.turns.senders:OutletApprovals",
     "proposed_change": "peer.agents.workspace.proposals:ProposalApprovals",
-    "rule": "peer.agents.connections.rule_approvals:RuleApprovals",
+    RULE_KIND: "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",
 }
@@ -200,6 +201,13 @@ def request_update(peer: LocalPeer) -> None:
     if not peer.is_ticking:
         with peer.home.db.atomic(durable=False):
             peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+
+
+def request_rule_update(peer: LocalPeer) -> None:
+    """Have the next tick compare the rules of a host's agents with those that it has shared."""
+    with peer.home.db.atomic(durable=True):
+        version = peer.home.state.get(state_keys.RULES_VERSION)
+        peer.home.state.put(state_keys.RULES_VERSION, version + 1)
 
 
 def withdraw_obsolete_approvals(peer: LocalPeer) -> None:

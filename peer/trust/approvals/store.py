@@ -49,8 +49,8 @@ class Approval(JsonModel):
         decider: The person who may decide: this peer's `user`, or a `steward` with a signature.
         state: `open`, `approved`, `denied` or `withdrawn`. A steward's approval can also be
             `expired`, `forbidden` by a newer charter, or `invalid`. A stored digest about which
-            no person has decided is `shown`. A copy of another machine's approval is `sent` while
-            the decision travels there.
+            no person has decided is `shown`. A copy of another machine's approval is `decided`
+            while the decision travels there.
         reason: The reason for that state.
         at: The time at which it was asked for.
         details: Further JSON values of its kind. `lasting` is a phrase that says what an approval

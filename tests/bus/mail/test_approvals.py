@@ -67,7 +67,7 @@ def test_request_is_decided_on_another_machine_and_its_copies_disappear(
         ("books", "order 1042")
     ]
     assert list_approvals(network.peers["warden"]) == []
-    assert decide_on(network, "scout", request, **options).state == "sent"
+    assert decide_on(network, "scout", request, **options).state == "decided"
     assert list_pending(network.peers["scout"]) == []
     with pytest.raises(UsageError):
         decide_on(network, "scout", request, approve=False)

@@ -44,7 +44,7 @@ def test_sandboxed_agent_reaches_a_command_after_an_approval_on_another_machine(
     assert "\x1b[2J" not in screen
     assert request["id"] in laptop("status", "attention").stdout
     laptop("approve", request["id"], "--always", code=2)
-    assert laptop("approve", request["id"], "--json").json["state"] == "sent"
+    assert laptop("approve", request["id"], "--json").json["state"] == "decided"
     assert server.take_turn("ops") == [text]
     laptop("tick")
     assert laptop("approve", "--all", "--json").json == []
