@@ -59,9 +59,12 @@ class Desk(AcceptingService):
         self.bodies.append(json.loads(call.data))
         return super().send(call, idempotency_key)
 
+    def close_bot(self) -> None:
+        self.rounds.close()
+
     def restart(self) -> None:
         """Replace the bot, as a new process would."""
-        self.rounds.close()
+        self.close_bot()
         if isinstance(self.phone, DiscordServer):
             wait_until(lambda: not self.phone.has_listener)
         self.rounds = keep_reading(self.reader, self.phone.account.service)
@@ -111,7 +114,7 @@ class Desk(AcceptingService):
 
     def list_agent_mail(self) -> list[str]:
         """Return the texts that the agent has received, other than the test's requests."""
-        messages = Peer.from_local(self.shop.agent).inbox(offline=True, include_read=True)
+        messages = Peer.from_local(self.shop.agent).inbox(offline=True)
         return [each.text for each in messages if each.text != "Refund the vase."]
 
     def load_rules(self) -> list[Any]:
@@ -140,7 +143,7 @@ def open_desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Calla
                 (shop.laptop if is_remote else shop.server)("config", "set", key, value)
             reader.settings = load_settings(reader.folder, {})
             desk = Desk(shop, phone, is_remote=is_remote)
-            stack.callback(lambda: desk.rounds.close())
+            stack.callback(desk.close_bot)
             return desk
 
         yield open
