@@ -24,8 +24,8 @@ _TAG = re.compile(
     r"\[(?:(?P<command>/\w+ \w{8}) TEXT|(?P<author>[\w.-]+) #(?P<id>\w{8})"
     r"|(?:to|about|approval for) (?P<agent>[\w.-]+))\]"
 )
-_APPROVAL_TAG = re.compile(r"\[approval(?: for [\w.-]+)?\](?: (?P<id>[a-z2-7]{8,}))?")
-_DIALOG_TAG = re.compile(r"\[deciding(?: (?P<id>[a-z2-7]{8,}))?(?: field (?P<field>\w{8}))?\]")
+_APPROVAL_TAG = re.compile(r"\[approval(?: for [\w.-]+)?\](?: (?P<id>[a-z2-7]{8}))?")
+_DIALOG_TAG = re.compile(r"\[deciding(?: (?P<id>[a-z2-7]{8}))?(?: field (?P<field>\w{8}))?\]")
 
 
 class Reference(NamedTuple):

@@ -31,6 +31,7 @@ from peer.trust.approvals.kinds import (
     RULE_KIND,
     ApprovalKind,
     format_id,
+    has_rule_kind,
     load_kind,
     request_rule_update,
 )
@@ -81,13 +82,13 @@ class RemoteApprovals(ApprovalKind):
             host = copy.details["host"]
             if not _is_own_machine(self.peer, host, copy.details["key"]):
                 continue
-            if is_rule(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
+            if has_rule_kind(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
                 continue
             notes, obstacle = copy.details["notes"], ""
             if copy.state == _DECIDED:
                 notes = [copy.details["decision"]]
             elif copy.details["is_cut"]:
-                command = "peer approve --all" if is_rule(copy) else "peer approve"
+                command = "peer approve --all" if has_rule_kind(copy) else "peer approve"
                 obstacle = f"this is only its start; to read all, run `{command}` on {host}"
             if copy.state == _IN_EFFECT and obstacle:
                 notes, obstacle = [obstacle], ""
@@ -102,7 +103,7 @@ class RemoteApprovals(ApprovalKind):
 
     def decide(self, approval: Approval) -> None:
         """Send the decision to the approval's host. Approving a rule again changes nothing."""
-        if not (is_rule(approval) and approval.state == "approved"):
+        if not (has_rule_kind(approval) and approval.state == "approved"):
             self.approve_fields(approval, NO_OPTIONS)
 
     def approve_fields(self, approval: Approval, options: DecisionOptions) -> Approval:
@@ -121,23 +122,6 @@ class RemoteApprovals(ApprovalKind):
 
 class _DecidedError(NotFoundError):
     """This machine has already sent a decision about an approval."""
-
-
-def is_rule(approval: Approval) -> bool:
-    """Return whether an approval stands for a rule, on this machine or on another."""
-    return RULE_KIND in (approval.kind, approval.details.get("kind"))
-
-
-def list_rules(peer: LocalPeer) -> list[Approval]:
-    """Return the rules of the agents on all of the user's machines, by agent.
-
-    Raises:
-        HumanNeededError: The caller is an agent.
-    """
-    require_user(peer.caller, "list the rules")
-    kinds = (load_kind(peer, RULE_KIND), RemoteApprovals(peer))
-    rules = [each for kind in kinds for each in kind.list_approvals() if is_rule(each)]
-    return sorted(rules, key=lambda rule: rule.agent)
 
 
 def _is_hosted_by(peer: LocalPeer, agent: str, host: str) -> bool:
@@ -189,7 +173,7 @@ def _send_decision(
 
 
 def _describe_transit(copy: Approval, host: str, decision: UserDecision) -> str:
-    if is_rule(copy):
+    if has_rule_kind(copy):
         return f"your revocation is on its way; the rule applies until {host} confirms in a message"
     noun = "approval" if decision.is_approved else "denial"
     if decision.corrections:
@@ -226,15 +210,8 @@ def decide_shown_approval(
             return None
         approval = _find_subject(peer, decision)
         if approval is None:
-            raise NotFoundError(
-                f"{shorten_id(decision)} is already decided, has changed or was withdrawn"
-            )
+            raise NotFoundError(f"{decision.id} is already decided, has changed or was withdrawn")
         return _apply_user_decision(peer, approval, decision)
-
-
-def shorten_id(decision: UserDecision) -> str:
-    """Return the ID under which the user knows the approval that a decision is about."""
-    return format_id(Approval(decision.id, REMOTE_KIND, "", decision.digest))
 
 
 def _apply_user_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> Approval:
@@ -324,7 +301,7 @@ def _share_changes(peer: LocalPeer, *, lists_rules: bool) -> None:
 
 
 def _make_stamp(context: object, approval: Approval) -> str:
-    content = (context, approval.id, "" if is_rule(approval) else approval.at, approval.notes)
+    content = (context, approval.id, "" if has_rule_kind(approval) else approval.at, approval.notes)
     return hashlib.sha256(ascii(content).encode()).hexdigest()[:16]
 
 
@@ -405,7 +382,7 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
     new = message.new
     for copy in store.select(kind=REMOTE_KIND):
         is_replaced = new is not None and new.id == copy.id  # Its agent may have a new host.
-        is_covered = copy.details["host"] == host and is_rule(copy) == message.lists_rules
+        is_covered = copy.details["host"] == host and has_rule_kind(copy) == message.lists_rules
         if is_replaced or (is_covered and copy.id not in message.ids):
             store.delete(kind=REMOTE_KIND, subject=copy.subject)
     if new is not None and not store.select(id=new.id, state="open"):
@@ -460,7 +437,7 @@ def apply_received_decisions(peer: LocalPeer) -> None:
         with lock_decisions(peer):
             if approval := _find_subject(peer, decision):
                 with peer.home.transaction():  # After a kill, it is not reported as too late.
-                    marks = {"is_begun": True, "is_rule": is_rule(approval)}
+                    marks = {"is_begun": True, "is_rule": has_rule_kind(approval)}
                     _save_decisions(peer, [entry | marks, *entries[index + 1 :]])
                 report = _try_decision(peer, approval, decision)
             elif entry.get("is_begun"):
@@ -490,7 +467,7 @@ def _is_about(decision: UserDecision, approval: Approval) -> bool:
     """Return whether a decision names an approval. A rule has no time, and can only be denied."""
     if (approval.id, approval.digest) != (decision.id, decision.digest):
         return False
-    return not decision.is_approved if is_rule(approval) else approval.at == decision.asked_at
+    return not decision.is_approved if has_rule_kind(approval) else approval.at == decision.asked_at
 
 
 def _find_subject(peer: LocalPeer, decision: UserDecision) -> Approval | None:
@@ -506,12 +483,14 @@ def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -
     except (HumanNeededError, NotFoundError, UsageError) as error:
         advice = "To decide again, run `peer approve`, or send /approve in the chat"
         return _report_failure(decision, f"{error}. {advice}")
-    return _Report(describe_outcome(decided) if decision.is_lasting or is_rule(approval) else "")
+    return _Report(
+        describe_outcome(decided) if decision.is_lasting or has_rule_kind(approval) else ""
+    )
 
 
 def _report_failure(decision: UserDecision, reason: str) -> _Report:
     noun = "approval" if decision.is_approved else "denial"
-    return _Report(f"Your {noun} of {shorten_id(decision)} had no effect: {reason}.", True)
+    return _Report(f"Your {noun} of {decision.id} had no effect: {reason}.", True)
 
 
 def _describe_interruption(peer: LocalPeer, decision: UserDecision, entry: Row) -> str:
@@ -519,14 +498,14 @@ def _describe_interruption(peer: LocalPeer, decision: UserDecision, entry: Row) 
     if not (decision.is_lasting or entry.get("is_rule")):
         return ""
     return (
-        f"{peer.name} restarted as it applied your decision about {shorten_id(decision)}. "
+        f"{peer.name} restarted as it applied your decision about {decision.id}. "
         "To see the present rules, run `peer approve --all`, or send /rules in the chat."
     )
 
 
 def describe_outcome(decided: Approval) -> str:
     """Return the lines that confirm a decision, with any new rule. No call is sent by then."""
-    if is_rule(decided):
+    if has_rule_kind(decided):
         lines = [f"Revoked the rule {format_id(decided)} of {decided.agent}: {decided.text}"]
     else:
         lines = [f"{decided.state.capitalize()} {format_id(decided)}: {decided.summary}"]

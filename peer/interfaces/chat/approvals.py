@@ -12,7 +12,6 @@ from peer.bus.mail.approvals import (
     build_decision,
     decide_shown_approval,
     describe_outcome,
-    shorten_id,
 )
 from peer.channels.approval_messages import (
     MAX_SHOWN_CHARS,
@@ -45,7 +44,7 @@ _MAX_REMEMBERED_DECISIONS = 50  # The approval's host refuses an older one.
 _MAX_REMEMBERED_BATCHES = 5
 
 
-def list_decidable(chat: Chat) -> list[Approval]:
+def list_open(chat: Chat) -> list[Approval]:
     """Return the open approvals that a chat can decide, oldest first.
 
     Raises:
@@ -62,7 +61,7 @@ def list_decidable(chat: Chat) -> list[Approval]:
 
 
 def explain_absence(chat: Chat) -> str:
-    """Return the predicate of a sentence about an approval that `list_decidable` lacks."""
+    """Return the predicate of a sentence about an approval that `list_open` lacks."""
     if list_own_machines(chat.peer):
         return f"does not wait any more, or has not reached {chat.peer.name} yet"
     return "does not wait any more"
@@ -101,9 +100,9 @@ def show_newer_version(chat: Chat, approval: Approval, outcome: Outcome) -> None
     outcome.commit(format_current(chat, approval)._replace(footer=footer))
 
 
-def drop_prompt(chat: Chat, short_id: str) -> dict[str, str]:
+def drop_prompt(chat: Chat, approval_id: str) -> dict[str, str]:
     """Return the chat's `prompts` without the one for an approval."""
-    return {id: field for id, field in chat.load().prompts.items() if id != short_id}
+    return {id: field for id, field in chat.load().prompts.items() if id != approval_id}
 
 
 def decide(chat: Chat, host: str, decision: UserDecision, commit: Callable[..., None]) -> None:
@@ -119,18 +118,18 @@ def decide(chat: Chat, host: str, decision: UserDecision, commit: Callable[..., 
         NotFoundError: The approval does not wait any more.
         SomaError: The decision is refused.
     """
-    key, short_id = f"{decision.id} {decision.asked_at}", shorten_id(decision)
+    key = f"{decision.id} {decision.asked_at}"
     earlier = chat.load().decided
     # An approval is open again if its host has refused the earlier decision.
-    if key in earlier and not any(f"{each.id} {each.at}" == key for each in list_decidable(chat)):
-        raise NotFoundError(f"you have already decided {short_id}")
+    if key in earlier and not any(f"{each.id} {each.at}" == key for each in list_open(chat)):
+        raise NotFoundError(f"you have already decided {decision.id}")
     changes = {
         "decided": [*earlier, key][-_MAX_REMEMBERED_DECISIONS:],
-        "prompts": drop_prompt(chat, short_id),
+        "prompts": drop_prompt(chat, decision.id),
     }
     noun = "approval" if decision.is_approved else "denial"
     on_its_way = (
-        f"Your {noun} of {short_id} is on its way to {host}. It takes effect when it arrives, "
+        f"Your {noun} of {decision.id} is on its way to {host}. It takes effect when it arrives, "
         "if the approval still waits unchanged. Otherwise you are told."
     )
     if decision.is_lasting:
@@ -161,7 +160,7 @@ def show_approvals(chat: Chat, ids: Sequence[str], outcome: Outcome) -> None:
     Raises:
         SomaError: An ID does not stand for exactly one open approval.
     """
-    approvals = list_decidable(chat)
+    approvals = list_open(chat)
     other_count = 0 if ids else len(list_pending(chat.peer)) - len(approvals)
     notes = [f"{other_count} more can be decided only with `peer approve`."] if other_count else []
     if ids:
@@ -195,13 +194,13 @@ def show_approvals(chat: Chat, ids: Sequence[str], outcome: Outcome) -> None:
 
 
 def find_by_id(chat: Chat, id: str) -> Approval:
-    """Return the open approval with a short or a full ID.
+    """Return the open approval with an ID.
 
     Raises:
         NotFoundError: There is none.
         UsageError: There are several.
     """
-    matches = [each for each in list_decidable(chat) if id in (each.id, format_id(each))]
+    matches = [each for each in list_open(chat) if each.id == id]
     if not matches:
         problem = f"the approval {one_line(id, 40)} {explain_absence(chat)}"
         raise NotFoundError(problem, "see /approve")
@@ -239,7 +238,7 @@ def decide_batch(chat: Chat, batch_id: str, outcome: Outcome, *, approve: bool) 
 
     The press is committed last, so after a kill it is repeated for the remaining ones.
     """
-    current = {identify_approval(each): each for each in list_decidable(chat)}
+    current = {identify_approval(each): each for each in list_open(chat)}
     lines = []
 
     def record(text: str, **changes: object) -> None:

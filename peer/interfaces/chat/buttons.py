@@ -47,7 +47,7 @@ def handle_press(chat: Chat, button_data: str, outcome: Outcome) -> bool:
 
 
 def _find_approval(chat: Chat, key: str) -> Approval:
-    for approval in approvals.list_decidable(chat):
+    for approval in approvals.list_open(chat):
         if identify_approval(approval) == key:
             return approval
     raise NotFoundError(f"this approval {approvals.explain_absence(chat)}", "see /approve")
@@ -86,7 +86,7 @@ def _decide_unchanged(chat: Chat, button_data: str, outcome: Outcome) -> None:
         outcome.commit(format_reply(_OUT_OF_DATE))
         return
     host, decision = hosts[parsed[0]], parsed[1]
-    for approval in approvals.list_decidable(chat) if decision.is_approved else ():
+    for approval in approvals.list_open(chat) if decision.is_approved else ():
         is_meant = (approval.digest, approval.at) == (decision.digest, decision.asked_at)
         if is_meant and approvals.load_corrections(chat, approval):
             approvals.show_newer_version(chat, approval, outcome)

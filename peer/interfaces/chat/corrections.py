@@ -21,12 +21,11 @@ from peer.channels.bots.base import MAX_BUTTONS, Button, Event, OutgoingMessage
 from peer.channels.bots.markup import Span
 from peer.channels.formatting import Reference
 from peer.channels.progress import Chat, Outcome
-from peer.home.sanitize import sanitize_text
 from peer.home.text import truncate
 from peer.interfaces.chat import approvals
 from peer.trust.approvals.fields import MAX_CORRECTION_BYTES, check_options, format_value
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind
-from peer.trust.approvals.presentation import escape_name
+from peer.trust.approvals.presentation import escape_name, format_editable, parse_edit
 from peer.trust.approvals.store import Approval, DecisionOptions
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
@@ -64,7 +63,7 @@ def ask_for_field(chat: Chat, approval: Approval, page: int, outcome: Outcome) -
 
 def _add_prompt(chat: Chat, approval: Approval, field_hash: str) -> dict[str, str]:
     """Return the chat's `prompts` with a new one, and without those of closed approvals."""
-    open_ids = {*map(format_id, approvals.list_decidable(chat))}
+    open_ids = {*map(format_id, approvals.list_open(chat))}
     prompts = {id: field for id, field in chat.load().prompts.items() if id in open_ids}
     return prompts | {format_id(approval): field_hash}
 
@@ -82,11 +81,11 @@ def ask_for_text(
     label = truncate(escape_name(name), _MAX_LABEL_CHARS)
     header = f"{format_dialog_tag(approval, name)} Send the new text of {label}."
     buttons = [Button("Go back", encode_step("show", approval, corrections))]
-    text = corrections.get(name, format_value(approval.fields[name]))
+    text = _get_text(approval, corrections, name)
     if text and isinstance(approval.fields[name], str):  # A service takes no empty message.
         index = [*approval.fields].index(name)
         buttons.append(Button("Make it empty", encode_step("clear", approval, corrections, index)))
-    shown = "\n".join(map(sanitize_text, re.split("\r?\n", text)))
+    shown = format_editable(text)
     if error:
         message = OutgoingMessage(f"Nothing was changed: {error}.", header=header)
     elif shown.strip():
@@ -97,6 +96,10 @@ def ask_for_text(
         message = OutgoingMessage("It is empty now.", header=header)
     prompts = _add_prompt(chat, approval, hash_field(approval, name))
     outcome.commit(message._replace(buttons=buttons), prompts=prompts)
+
+
+def _get_text(approval: Approval, corrections: Mapping[str, str], name: str) -> str:
+    return corrections.get(name, format_value(approval.fields[name]))
 
 
 def correct_field(chat: Chat, approval: Approval, name: str, text: str, outcome: Outcome) -> None:
@@ -119,7 +122,7 @@ def save_and_show(
 ) -> None:
     """Replace the corrections of an approval, close its prompt, and show it."""
     copies = load_kind(chat.peer, REMOTE_KIND).list_approvals()  # A host may refuse a decision.
-    keys = {*map(identify_approval, (*approvals.list_decidable(chat), *copies))}
+    keys = {*map(identify_approval, (*approvals.list_open(chat), *copies))}
     stored = {**chat.load().corrections, identify_approval(approval): corrections}
     outcome.commit(
         approvals.format_corrected(chat, approval, corrections),
@@ -178,7 +181,9 @@ def _apply_text(chat: Chat, event: Event, reference: Reference, outcome: Outcome
     text = _read_text(chat, event)
     if name is None:
         name, text = _parse_assignment(approval, text)
-    correct_field(chat, approval, name, text, outcome)
+    shown = _get_text(approval, approvals.load_corrections(chat, approval), name)
+    edited = parse_edit(shown, text)
+    correct_field(chat, approval, name, shown if edited is None else edited, outcome)
 
 
 def _is_assignment(chat: Chat, event: Event, reference: Reference) -> bool:

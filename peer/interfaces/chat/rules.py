@@ -12,7 +12,6 @@ from peer.bus.mail.approvals import (
     build_decision,
     decide_shown_approval,
     describe_outcome,
-    list_rules,
 )
 from peer.channels.approval_messages import (
     apply_corrections,
@@ -25,6 +24,7 @@ from peer.channels.formatting import format_reply
 from peer.channels.progress import Chat, Outcome
 from peer.home.text import one_line, truncate
 from peer.interfaces.chat import approvals
+from peer.trust.approvals.decisions import list_rules
 from peer.trust.approvals.fields import is_number
 from peer.trust.approvals.kinds import format_id
 from peer.trust.approvals.presentation import escape_line, escape_name, escape_value

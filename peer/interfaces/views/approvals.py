@@ -48,11 +48,6 @@ def list_approval_items(peer: LocalPeer) -> Iterator[ActionItem]:
         )
 
 
-def describe_state(approval: Approval) -> str:
-    """Return an approval's state for people, to whom `sent` would suggest that its call is made."""
-    return "decided" if approval.state == "sent" else approval.state
-
-
 def describe_next_step(decided: Approval) -> str:
     """Return where the outcome of a call that was just approved will appear, or ""."""
     kind = decided.details.get("kind") if decided.kind == REMOTE_KIND else decided.kind

@@ -13,9 +13,9 @@ from peer.trust.approvals.fields import check_options
 from peer.trust.approvals.kinds import (
     APPROVAL_KINDS,
     REMOTE_KIND,
-    format_id,
-    is_rule,
     RULE_KIND,
+    format_id,
+    has_rule_kind,
     list_kind_names,
     load_kind,
     request_rule_update,
@@ -71,9 +71,9 @@ def _restrict_to_caller(peer: LocalPeer, approvals: list[Approval]) -> Iterator[
 
 
 def list_rules(peer: LocalPeer) -> list[Approval]:
-    """Return the rules of the user's agents. Denying one revokes it."""
-    kinds = (load_kind(peer, name) for name in ("rule", REMOTE_KIND))
-    rules = [approval for kind in kinds for approval in kind.list_approvals() if is_rule(approval)]
+    """Return the rules of the user's agents. Denying one revokes it, once its host knows."""
+    kinds = (load_kind(peer, name) for name in (RULE_KIND, REMOTE_KIND))
+    rules = [each for kind in kinds for each in kind.list_approvals() if has_rule_kind(each)]
     return list(_restrict_to_caller(peer, rules))
 
 

@@ -251,10 +251,15 @@ def format_id(approval: Approval) -> str:
     return approval.id[:ID_CHARS]
 
 
-def is_rule(approval: Approval) -> bool:
-    """Return whether an approval stands for a rule that is in effect, here or on another host."""
+def has_rule_kind(approval: Approval) -> bool:
+    """Return whether an approval is about a rule, here or on another host, in any state."""
     kind = approval.details.get("kind") if approval.kind == REMOTE_KIND else approval.kind
-    return kind == "rule" and approval.state == "approved"
+    return kind == RULE_KIND
+
+
+def is_rule(approval: Approval) -> bool:
+    """Return whether an approval stands for a rule that the user has not revoked."""
+    return has_rule_kind(approval) and approval.state == "approved"
 
 
 def suggest_decision(approval: Approval) -> str:

@@ -21,7 +21,7 @@ from peer.home.config.settings import load_settings
 from peer.interfaces.chat.reading import keep_reading
 from peer.interfaces.chat.sync import sync_notifications
 from peer.interfaces.views.action_items import list_action_items
-from peer.trust.approvals.decisions import decide, list_pending
+from peer.trust.approvals.decisions import decide, list_pending, list_rules
 from peer.trust.approvals.kinds import format_id
 from tests.support.agent_machines import create_laptop
 from tests.support.bots.chats import refuse_process
@@ -297,7 +297,7 @@ def test_rules_are_listed_and_revoked_in_another_terminal_and_cause_no_other_mai
     definition.write_text(definition.read_text().replace(url, f'{url}\nallow = ["POST /notes"]'))
     desk.shop.server("agent", "add", "clerk", str(desk.shop.directory), "--yes")
     desk.sync()
-    assert [each.agent for each in approvals.list_rules(desk.shop.kay)] == ["clerk"]
+    assert [each.agent for each in list_rules(desk.shop.kay)] == ["clerk"]
     laptop("member", "remove", "clerk", "--yes")
     desk.shop.tick(desk.shop.kay)
-    assert approvals.list_rules(desk.shop.kay) == []
+    assert list_rules(desk.shop.kay) == []

@@ -33,7 +33,7 @@ from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.terminal import wrap_advice
 from peer.interfaces.parameters import parse_line
-from peer.interfaces.views.approvals import describe_approvals, describe_next_step, describe_state
+from peer.interfaces.views.approvals import describe_approvals, describe_next_step
 from peer.membership.stewards.decisions import check_signable, sign_decision
 from peer.membership.stewards.signing import SigningSession
 from peer.platform.shell import quote_argument
@@ -363,7 +363,7 @@ def _format_approval(
         is_full: Whether to leave nothing out.
         can_show: Whether `--show` will find it, so that it can be suggested.
     """
-    id, state = format_id(approval), "rule" if is_rule(approval) else describe_state(approval)
+    id, state = format_id(approval), "rule" if is_rule(approval) else approval.state
     state = output.bold(state) if state == "open" else state
     yield f"{output.bold(id)}  {state}  {output.sanitize_line(approval.summary)}"
     columns = (output.get_terminal_width() or DEFAULT_COLUMNS) - len(output.MARGIN)
