@@ -483,9 +483,8 @@ def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -
     except (HumanNeededError, NotFoundError, UsageError) as error:
         advice = "To decide again, run `peer approve`, or send /approve in the chat"
         return _report_failure(decision, f"{error}. {advice}")
-    return _Report(
-        describe_outcome(decided) if decision.is_lasting or has_rule_kind(approval) else ""
-    )
+    changes_rules = decision.is_lasting or has_rule_kind(approval)
+    return _Report(describe_outcome(decided) if changes_rules else "")
 
 
 def _report_failure(decision: UserDecision, reason: str) -> _Report:
@@ -510,6 +509,6 @@ def describe_outcome(decided: Approval) -> str:
     else:
         lines = [f"{decided.state.capitalize()} {format_id(decided)}: {decided.summary}"]
     lines += decided.notes
-    if decided.is_lasting:
+    if decided.is_lasting and decided.fields:
         lines.append("in a chat, /rules lists and revokes rules")
     return "\n".join(truncate(escape_line(line), _MAX_LINE_CHARS) for line in lines)

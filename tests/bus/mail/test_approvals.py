@@ -73,8 +73,8 @@ def test_request_is_decided_on_another_machine_and_its_copies_disappear(
         decide_on(network, "scout", request, approve=False)
     network.run_rounds(2)
     assert list_outcomes() == [outcome]
-    for name in ("scout", "smith"):
-        assert (list_approvals(network.peers[name]), network.messages(name)) == ([], [])
+    assert list_approvals(network.peers["scout"]) == list_approvals(network.peers["smith"]) == []
+    assert (len(network.messages("scout")), network.messages("smith")) == ("always" in options, [])
 
 
 def test_first_decision_wins_and_the_other_machine_is_told(network: Network) -> None:
@@ -139,19 +139,21 @@ def test_request_that_is_too_long_to_send_can_only_be_denied_elsewhere(network: 
     assert list_outcomes() == [("denied", False, "")]
 
 
-@pytest.mark.parametrize("is_applied_first", [False, True])
+@pytest.mark.parametrize(
+    ("is_applied_first", "always"), [(False, False), (True, False), (True, True)]
+)
 def test_decision_is_applied_once_despite_a_kill(
-    network: Network, monkeypatch: pytest.MonkeyPatch, is_applied_first: bool
+    network: Network, monkeypatch: pytest.MonkeyPatch, is_applied_first: bool, always: bool
 ) -> None:
     def die(*arguments, **options) -> None:
         if is_applied_first:
             apply_decision(*arguments, **options)
         raise Killed
 
-    decide_on(network, "scout", share(network))
+    decide_on(network, "scout", share(network), always=always)
     with monkeypatch.context() as patch:
         patch.setattr(approvals, "apply_decision", die)
         with pytest.raises(Killed):
             network.tick("core")
     network.run_rounds(2)
-    assert (len(Refunds.decisions), network.messages("scout")) == (1, [])
+    assert (len(Refunds.decisions), len(network.messages("scout"))) == (1, always)

@@ -276,7 +276,7 @@ def test_rules_are_listed_and_revoked_in_another_terminal_and_cause_no_other_mai
     laptop("approve", held["id"], "--always", "--max", "amount")
     desk.sync()
     [rule] = laptop("approve", "--all", "--json").json
-    assert (rule["state"], rule["agent"], rule["sender"]) == ("approved", "clerk", "server")
+    assert (rule["state"], rule["agent"], rule["from"]) == ("approved", "clerk", "server")
     [confirmation] = laptop("inbox", "--json").json
     assert rule["text"] in confirmation["text"]
     assert laptop("approve", "--json").json == []
