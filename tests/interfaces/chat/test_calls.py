@@ -298,6 +298,6 @@ def test_rules_are_listed_and_revoked_in_another_terminal_and_cause_no_other_mai
     desk.shop.server("agent", "add", "clerk", str(desk.shop.directory), "--yes")
     desk.sync()
     assert [each.agent for each in list_rules(desk.shop.kay)] == ["clerk"]
-    laptop("member", "remove", "clerk", "--yes")
+    desk.shop.server("agent", "remove", "clerk", "--yes")
     desk.shop.tick(desk.shop.kay)
     assert list_rules(desk.shop.kay) == []

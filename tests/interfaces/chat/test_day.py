@@ -95,7 +95,7 @@ def test_day_from_the_phone_survives_kills(
         phone.wait_for("I see a broken vase.")
 
         phone.type("Refund order 1042.")
-        request = wait_for_request(phone, '"order": 1042')
+        request = wait_for_request(phone, "order: 1042")
         approval = request.buttons["Approve"]
         server.power_off()
         phone.type("From now on, offer a voucher first.")
