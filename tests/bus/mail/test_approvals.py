@@ -59,7 +59,7 @@ def list_outcomes() -> list[tuple[str, bool, str]]:
 def test_request_is_decided_on_another_machine_and_its_copies_disappear(
     network: Network, options, outcome
 ) -> None:
-    """ASK-21, ASK-22, FORMAT-20."""
+    """ASK-21, ASK-22, FORMAT-20, FORMAT-245."""
     request = share(network)
     [item] = list_action_items(network.peers["smith"], offline=True)
     assert (item.subject, item.needs_user) == (request.id, True)

@@ -51,7 +51,7 @@ class Desk(AcceptingService):
         self.shop, self.phone = shop, phone
         self.reader = shop.kay if is_remote else shop.host
         self.bodies: list[Any] = []
-        self.rounds = keep_reading(self.reader, phone.account.service)
+        self.rounds: Any = keep_reading(self.reader, phone.account.service)
         self.sync()
         self.restart()
 
@@ -65,8 +65,8 @@ class Desk(AcceptingService):
     def restart(self) -> None:
         """Replace the bot, as a new process would."""
         self.close_bot()
-        if isinstance(self.phone, DiscordServer):
-            wait_until(lambda: not self.phone.has_listener)
+        if isinstance(server := self.phone, DiscordServer):
+            wait_until(lambda: not server.has_listener)
         self.rounds = keep_reading(self.reader, self.phone.account.service)
         wait = next(self.rounds)
         if isinstance(self.phone, DiscordServer):  # A press needs the gateway.
@@ -120,7 +120,7 @@ class Desk(AcceptingService):
     def load_rules(self) -> list[Any]:
         """Return the rules in agent.toml."""
         definition = tomllib.loads((self.shop.directory / "agent.toml").read_text())
-        return definition["connections"]["shop"].get("allow", [])
+        return list(definition["connections"]["shop"].get("allow", []))
 
 
 @pytest.fixture
@@ -133,7 +133,8 @@ def open_desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Calla
             phone = (
                 stack.enter_context(service()) if service else MemoryPhone().install(monkeypatch)
             )
-            phone.rate_limit = (1_000, 1.0)
+            if isinstance(phone, LocalServer):
+                phone.rate_limit = (1_000, 1.0)
             shop = stack.enter_context(closing(Shop(create_laptop(tmp_path, monkeypatch))))
             with (shop.directory / "agent.toml").open("a") as file:
                 file.write('\n[connections.shop]\nurl = "http://127.0.0.1:9"\n')
