@@ -198,9 +198,13 @@ def find_by_id(chat: Chat, id: str) -> Approval:
 
     Raises:
         NotFoundError: There is none.
-        UsageError: There are several.
+        UsageError: There are several, or it can be decided only on a computer.
     """
     matches = [each for each in list_open(chat) if each.id == id]
+    if not matches and id in map(format_id, list_pending(chat.peer)):
+        raise UsageError(
+            f"a chat cannot decide {id}, and never uses your steward key", "run `peer approve`"
+        )
     if not matches:
         problem = f"the approval {one_line(id, 40)} {explain_absence(chat)}"
         raise NotFoundError(problem, "see /approve")

@@ -84,6 +84,11 @@ class Desk(AcceptingService):
 
     def call(self, *bodies: Any) -> list[ShownMessage]:
         """Let the agent make calls for a new request, and return the messages with buttons."""
+        self.hold(*bodies)
+        return [message for message in self.sync() if message.buttons]
+
+    def hold(self, *bodies: Any) -> None:
+        """Let the agent make calls for a new request, of which the laptop hears nothing yet."""
 
         def take_turn(turn: Turn) -> None:
             for body in bodies if any(not each.call for each in turn.messages) else ():
@@ -94,7 +99,6 @@ class Desk(AcceptingService):
         self.shop.tick(self.shop.agent)
         while run_turn_in_process(self.shop.agent, take_turn, Peer.from_local, lambda _: self):
             self.shop.tick(self.shop.agent)
-        return [message for message in self.sync() if message.buttons]
 
     def press(self, message: ShownMessage, *labels: str) -> ShownMessage:
         """Press a button, and then one of each answer. Return the last answer."""
@@ -230,6 +234,18 @@ def test_old_buttons_and_prompts_affect_no_other_version_or_approval(open_desk) 
     desk.type("Thank you.")
     desk.sync()
     assert desk.list_agent_mail() == ["Thank you."]
+
+
+def test_edit_can_be_pressed_again_if_the_approval_has_not_reached_the_reader(open_desk) -> None:
+    desk = open_desk(is_remote=True)
+    desk.hold(REFUND)
+    sync_notifications(desk.shop.host)
+    shown = desk.phone.messages[-1]
+    assert desk.press(shown, "Edit").buttons == {}
+    desk.type("amount=7", reply_to=shown)
+    desk.sync()
+    assert "amount" in desk.press(shown, "Edit").buttons
+    assert desk.list_agent_mail() == []
 
 
 def test_correction_that_the_host_refuses_is_reported_at_night_and_kept(open_desk) -> None:
