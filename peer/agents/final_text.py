@@ -15,7 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from peer.agents.connections.actions import Report, attach_journal, prepare_report
-from peer.agents.connections.store import CALL
+from peer.agents.connections.store import CALL, CallStore
 from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.peers import find_owner
@@ -135,6 +135,12 @@ def report_refusals(peer: LocalPeer, request_id: str) -> None:
     report = prepare_report(peer, request_id, find_owner(peer))
     if any(each.is_approved and each.outcome in ("refused", "denied") for each in report.entries):
         text = f"A call that you approved for {peer.name} has not succeeded."
+        unused = peer.home[CallStore].list_unused_approvals(peer.clock.wall_ms())
+        if {call.id for call in unused} & {entry.subject for entry in report.entries}:
+            text += (
+                " For a day, your approval also covers its repeat. To end that, find it with"
+                " `peer approve --all` on the agent's machine, and deny it."
+            )
         queue_report(peer, request_id, report, text)
 
 

@@ -43,7 +43,7 @@ from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import one_line, truncate
+from peer.home.text import format_minute, format_timestamp, one_line, truncate
 from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from soma_protocol.errors import SomaError, UsageError
@@ -268,12 +268,12 @@ def list_moving_agents_with_calls(host: LocalPeer) -> list[str]:
 
 
 class CallApprovals(ApprovalKind):
-    """The calls of a peer's agents that wait for the owner."""
+    """The calls of a peer's agents that wait for the owner, or that may be repeated."""
 
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield an approval for each held or unknown call."""
+        """Yield an open approval for each held or unknown call, and each that is not used up."""
         return (approval for _, _, approval in self._list_subjects())
 
     def decide(self, approval: Approval) -> None:
@@ -289,6 +289,10 @@ class CallApprovals(ApprovalKind):
             if current.id != approval.id:
                 continue
             approve = approval.state == "approved"
+            if current.state == "approved":
+                if not approve:
+                    _revoke_unused_approval(agent, call)
+                return approval
             connection = require_connection(agent, call.connection)
             corrected = call.call
             if options.corrections:
@@ -325,6 +329,26 @@ class CallApprovals(ApprovalKind):
                 approvals = _build_approvals(self.peer, agent, calls, joined_ids)
                 for call, approval in zip(calls, approvals, strict=True):
                     yield agent, call, approval
+            for call in agent.home[CallStore].list_unused_approvals(agent.clock.wall_ms()):
+                yield agent, call, _describe_unused_approval(self.peer, agent, call)
+
+
+def _describe_unused_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
+    until = format_minute(format_timestamp(call.approved_until))
+    return replace(
+        next(_build_approvals(host, agent, [call])),
+        state="approved",
+        summary=f"{agent.name} may repeat this call to {call.connection} once, until {until} UTC",
+        details={},
+        is_correctable=False,
+    )
+
+
+def _revoke_unused_approval(agent: LocalPeer, call: StoredCall) -> None:
+    with agent.home.transaction():
+        if agent.home[CallStore].find(call.id) != call:
+            raise UsageError(f"{agent.name} has just repeated this call", "see `peer inbox`")
+        agent.home[CallStore].save(call._replace(approved_until=0))
 
 
 def _apply_corrections(connection: Connection, call: Call, texts: Mapping[str, str]) -> Call:

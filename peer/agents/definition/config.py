@@ -14,7 +14,7 @@ from typing import Any
 from peer.home.agent_facts import Right, RightKind
 from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
-from soma_protocol.records import field_names, record, replace
+from soma_protocol.records import field_names, record
 
 MAX_KEEP_DAYS = 3_650
 SECRET_KEY = "[A-Za-z_][A-Za-z0-9_]{0,63}"
@@ -130,13 +130,6 @@ class Connection:
     def content_type(self) -> str:
         """The `Content-Type` that its owner has set, or ""."""
         return {name.lower(): value for name, value in self.headers}.get("content-type", "")
-
-    @property
-    def has_unbounded_rule(self) -> bool:
-        """Whether any of its rules lacks `per_day` or `fields`."""
-        return any(
-            isinstance(rule, str) or not rule.per_day or rule.fields is None for rule in self.allow
-        )
 
     @property
     def secret_keys(self) -> list[str]:
@@ -272,8 +265,8 @@ def _list_connection_rights(connection: Connection) -> Iterator[Right]:
     address = connection.url or connection.mcp_url or " ".join(connection.mcp_command)
     yield Right(RightKind.CONNECTION, connection.name, address)
     for rule in connection.allow:
-        is_unbounded = replace(connection, allow=(rule,)).has_unbounded_rule
-        kind = RightKind.UNBOUNDED_RULE if is_unbounded else RightKind.BOUNDED_RULE
+        is_bounded = isinstance(rule, Rule) and rule.per_day and rule.fields is not None
+        kind = RightKind.BOUNDED_RULE if is_bounded else RightKind.UNBOUNDED_RULE
         call = rule if isinstance(rule, str) else rule.call
         yield Right(kind, f"`{call}` on {connection.name}", address)
 

@@ -704,3 +704,30 @@ def test_moved_agents_calls_are_not_listed_until_its_admission(open_shop: OpenSh
     assert (shop.calls, len(request.notes), list_moving_agents_with_calls(owner)) == ([], 1, [])
     homes.set_value(clerk, state_keys.DOUBT_AWAITS_ADMISSION, 1)
     assert (shop.list_pending(), list_moving_agents_with_calls(owner)) == ([], ["clerk"])
+
+
+@pytest.mark.parametrize("is_revoked", [True, False])
+def test_owner_can_end_an_approval_that_a_refusal_has_left_unused(
+    open_shop: OpenShop, is_revoked: bool
+) -> None:
+    """CALL-8."""
+
+    def refund_once(turn: Turn) -> str:
+        with suppress(CallError):
+            return refund(turn)
+        return "The shop is down."
+
+    shop = open_shop(refund_once)
+    owner = shop.team[OWNER]
+    shop.team.run(2)
+    shop.is_down = True
+    shop.decide()
+    shop.team.run(3)
+    [unused] = list_approvals(owner)
+    assert (unused.state, unused.fields["order"]) == ("approved", "1042")
+    if is_revoked:
+        decide(owner, unused, approve=False)
+    shop.is_down = False
+    shop.team.api().send("clerk", "Try again.", kind="question")
+    shop.team.run(3)
+    assert (len(shop.calls), len(list_approvals(owner))) == ((0, 1) if is_revoked else (1, 0))

@@ -72,9 +72,9 @@ def test_each_server_is_tried_and_its_reading_tools_are_suggested(
     assert "connecting" not in laptop(*ADD, "clerk", "clerk", code=6).stderr
     added = add(laptop)
     assert "no licence" in added.json["servers"]["dead"]["error"]
-    line = added.stderr[added.stderr.index("allow = ") :].partition("]")[0] + "]"
-    assert tomllib.loads(line) == {"allow": ["run", "search"]}
-    (directory / "agent.toml").write_text(text + line)
+    line = added.stderr[added.stderr.index("reads = ") :].partition("]")[0] + "]"
+    assert tomllib.loads(line) == {"reads": ["search"]}
+    (directory / "agent.toml").write_text(f'{text}allow = ["run"]\n{line}')
     assert add(laptop).json["servers"]["docs"] == {"error": "", "read_only_tools": []}
 
 
