@@ -110,7 +110,7 @@ def test_call_is_held_until_it_is_approved_and_then_sent_once(laptop: Account, s
     ask(laptop, "clerk", "Handle order 1042.")
     [request] = laptop.wait_for_rows("approve")
     wait_for_turns(laptop, "clerk", "done")
-    assert ('{"order": 1042}' in request["text"], requests) == (True, [])
+    assert (request["fields"]["order"], requests) == (1042, [])
     laptop("approve", request["id"])
     assert json.loads(wait_for_answer(laptop)) == {"receipt": 1, "token": "[secret]"}
     wait_for_turns(laptop, "clerk", "done", "done")

@@ -7,14 +7,14 @@ listing starts no turn, and only its requester can change it.
 
 from __future__ import annotations
 
-from peer.bus.mail.assignments import Assignment, AssignmentStore
+from peer.bus.mail.assignments import Assignment, AssignmentStore, is_offered_here
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
-from peer.trust.governance.squads import list_memberships, list_squad_addressees
+from peer.trust.governance.squads import list_squad_addressees
 from peer.trust.policy import Action, build_classifier
 from soma_protocol.messages import Body, Listing, Question
 from soma_protocol.page import ALL
@@ -102,16 +102,6 @@ def store_listing(peer: LocalPeer, requester: str, listing: Listing) -> None:
             reason=listing.reason,
             is_claimed=bool(earlier and earlier.is_claimed and listing.state == "offered"),
         )
-    )
-
-
-def is_offered_here(peer: LocalPeer, assignment: Assignment) -> bool:
-    """Return whether the local peer can claim a listed assignment."""
-    return (
-        assignment.state == "offered"
-        and assignment.requester != peer.address
-        and assignment.target in (ALL, *list_memberships(peer, peer.address))
-        and build_classifier(peer).allows(Action.WAKE, assignment.requester)
     )
 
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Literal
 
-from peer.agents.assignments.listings import is_offered_here, queue_automatic
+from peer.agents.assignments.listings import queue_automatic
 from peer.agents.assignments.steps import advance
 from peer.agents.requests.board import find_holder, find_request
 from peer.agents.turns.outcomes import is_asking_agent
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.pending import send_messages
-from peer.bus.mail.assignments import Assignment, AssignmentStore, Terms
+from peer.bus.mail.assignments import Assignment, AssignmentStore, Terms, is_offered_here
 from peer.bus.mail.duplicates import get_delivery_state
 from peer.bus.mail.recipients import resolve_recipient
 from peer.bus.mail.send import Sent, check_may_send

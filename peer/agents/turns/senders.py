@@ -11,13 +11,12 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from peer.agents.assignments.listings import is_offered_here
 from peer.agents.peers import iter_hosted_agents, open_host
 from peer.agents.turns.causes import get_text, release_cause
 from peer.agents.turns.outcomes import SILENCE, continue_requests
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnStore
-from peer.bus.mail.assignments import AssignmentStore
+from peer.bus.mail.assignments import AssignmentStore, is_offered_here
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import find_host_folder

@@ -16,8 +16,11 @@ from typing import Any
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store, make_placeholders
 from peer.home.text import truncate
+from peer.trust.governance.squads import list_memberships
+from peer.trust.policy import Action, build_classifier
 from soma_protocol import limits
 from soma_protocol.messages import AssignmentState, Item, Question
+from soma_protocol.page import ALL
 from soma_protocol.records import NamedTuple, record
 
 UNASSIGNED = "unassigned"  # The state of the item while the question has no assignee.
@@ -185,3 +188,13 @@ def store_unassigned(peer: LocalPeer, items: Sequence[Item], terms: Terms) -> No
             epoch=peer.home.state.epoch,
         )
         peer.home[AssignmentStore].save(assignment)
+
+
+def is_offered_here(peer: LocalPeer, assignment: Assignment) -> bool:
+    """Return whether the local peer can claim a listed assignment."""
+    return (
+        assignment.state == "offered"
+        and assignment.requester != peer.address
+        and assignment.target in (ALL, *list_memberships(peer, peer.address))
+        and build_classifier(peer).allows(Action.WAKE, assignment.requester)
+    )

@@ -121,11 +121,11 @@ def test_notice_of_a_failed_request_lists_its_calls(till: Till) -> None:
 def test_colleague_gets_no_arguments_on_the_wire(till: Till) -> None:
     """CALL-21."""
     serve_colleague(till)
-    till.call(Call("shop", "POST", "/refunds/private?to=private", "private"))
+    till.call(Call("shop", "POST", "/refunds/hidden?to=hidden", "hidden"))
     till.office.end_turn(text="Done.")
     [[action]] = [message.actions for message in read_mail(till.office, "ben")]
     assert (action.call, action.outcome, action.claimed_by) == ("POST /refunds…", "done", "clerk")
-    assert b"private" not in till.office.network.messages("ben")[0].data
+    assert b"hidden" not in till.office.network.messages("ben")[0].data
 
 
 @pytest.mark.parametrize("asker", ["kay", "ben"])

@@ -199,7 +199,7 @@ def test_call_that_passes_is_within_the_rule_for_an_independent_parser(call: Cal
     assert 0 <= Fraction(str(fields["amount"])) <= 5000
     notify = fields.get("notify")
     for address in notify if isinstance(notify, list) else [notify]:
-        assert not str(address or "").strip() or re.fullmatch(r"[^\s,@/]+@example\.org", address)
+        assert re.fullmatch(r"\s*|[^\s,@/]+@example\.org", str(address or ""))
 
 
 @settings(max_examples=max(400, settings().max_examples))

@@ -169,7 +169,7 @@ class World:
 
     def decide(self, machine: Machine, *, is_denied: bool = False) -> None:
         for approval in machine("approve", "--json").json:
-            tag = approval["text"].split()[-1]
+            tag = approval["fields"]["body"]
             options = ["--deny"] if is_denied or self.made[tag] else []
             result = machine.run(["approve", approval["id"], *options])
             if options and result.exit_code in (0, 4):

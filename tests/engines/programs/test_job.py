@@ -103,7 +103,11 @@ def test_agent_reads_a_mail_files_an_issue_after_approval_and_passes_on_a_file(
     def wait_for(*arguments: str, text: str) -> Any:
         def find_rows() -> list[Any]:
             clerk.run("tick")
-            return [row for row in clerk.run(*arguments) if text in row["text"]]
+            return [
+                row
+                for row in clerk.run(*arguments)
+                if text in str([row["text"], row.get("fields")])
+            ]
 
         return wait_until(find_rows, clerk.read_logs, timeout_s=TIMEOUT_S, interval_s=2)[0]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 
@@ -68,9 +67,7 @@ def test_fallback_engine_cannot_repeat_a_call_in_any_words(
         clerk.add("--engine", "first", "--engine", "second")
         assert clerk.ask()["outcome"] == "done"
     assert [request["order"] for request in refunds] == [1]
-    assert [json.loads(row["text"].partition("\n")[2]) for row in clerk.run("approve")] == [
-        {"order": "01"}
-    ]
+    assert [row["fields"]["order"] for row in clerk.run("approve")] == ["01"]
 
 
 def test_engine_withdraws_its_held_call(clerk: EngineAgent, refunds: list[Json]) -> None:
