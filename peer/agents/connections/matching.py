@@ -80,8 +80,7 @@ def _list_violations(
         except UsageError:
             yield "its fields are ambiguous"
             return
-        expects_body = bool(call.data or connection.content_type)
-        yield from _check_fields(rule.fields, fields, expects_body=expects_body)
+        yield from _check_fields(rule.fields, fields)
     if not (rule.per_day or rule.summed_fields):
         return
     if history is None:
@@ -99,9 +98,7 @@ def _list_violations(
             )
 
 
-def _check_fields(
-    conditions: Sequence[Condition], fields: Mapping[str, Field], *, expects_body: bool
-) -> Iterator[str]:
+def _check_fields(conditions: Sequence[Condition], fields: Mapping[str, Field]) -> Iterator[str]:
     listed = {condition.name for condition in conditions}
     for field in fields.values():
         if field.source == "text":
@@ -114,8 +111,11 @@ def _check_fields(
         if given is None or is_empty(given.value):
             if not (condition.is_optional or condition.allows_any_value):
                 yield f"{name} is missing or empty"
-        elif not _is_expected_source(condition, given, expects_body=expects_body):
-            yield f"{name} must be in the {condition.source or 'body'}, not in the {given.source}"
+        elif condition.source not in ("", given.source):
+            yield f"{name} must be in the {condition.source}, not in the {given.source}"
+        elif given.source == "query" and not (condition.source or condition.allows_any_value):
+            # A service that reads only the body would miss the value, and use its default.
+            yield f'{name} must be in the body, unless the rule has in = "query"'
         elif not _satisfies(condition, given):
             yield f"{name} must be {describe_condition(condition)}"
 
@@ -123,13 +123,6 @@ def _check_fields(
 def is_empty(value: Any) -> bool:
     """Return whether a field's value counts as missing."""
     return value in (None, [], {}) or (isinstance(value, str) and not value.strip())
-
-
-def _is_expected_source(condition: Condition, field: Field, *, expects_body: bool) -> bool:
-    """Return whether the service will see a field. An amount that it misses may mean "all"."""
-    if condition.source:
-        return field.source == condition.source
-    return not (condition.is_numeric and expects_body and field.source == "query")
 
 
 def _satisfies(condition: Condition, field: Field) -> bool:
