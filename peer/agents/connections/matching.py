@@ -108,7 +108,7 @@ def _check_fields(conditions: Sequence[Condition], fields: Mapping[str, Field]) 
     for condition in conditions:
         name = one_line(condition.name, _NAME_CHARS)
         given = fields.get(condition.name)
-        if given is None or is_empty(given.value):
+        if given is None or _counts_as_missing(condition, given):
             if not (condition.is_optional or condition.allows_any_value):
                 yield f"{name} is missing or empty"
         elif condition.source not in ("", given.source):
@@ -120,8 +120,14 @@ def _check_fields(conditions: Sequence[Condition], fields: Mapping[str, Field]) 
             yield f"{name} must be {describe_condition(condition)}"
 
 
-def is_empty(value: Any) -> bool:
-    """Return whether a field's value counts as missing."""
+def _counts_as_missing(condition: Condition, field: Field) -> bool:
+    """Return whether a field is empty, unless `equals` asks for that, as for a flag in a query."""
+    return _is_empty(field.value) and (
+        condition.equals is None or not _equals(condition.equals, field.value, field.source)
+    )
+
+
+def _is_empty(value: Any) -> bool:
     return value in (None, [], {}) or (isinstance(value, str) and not value.strip())
 
 
@@ -156,7 +162,7 @@ def _equals(expected: Any, value: Any, source: str) -> bool:
 
 
 def _matches_text(pattern: str, value: Any) -> bool:
-    if not isinstance(value, str) or is_empty(value):
+    if not isinstance(value, str) or _is_empty(value):
         return False
     patterns, parts = _SEPARATOR.split(pattern), _SEPARATOR.split(value)
     return len(patterns) == len(parts) and all(map(_matches_part, patterns, parts))

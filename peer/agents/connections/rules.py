@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from peer.agents.connections.fields import Field, dump_values, parse_fields
-from peer.agents.connections.matching import is_empty, measure_usage
+from peer.agents.connections.matching import measure_usage
 from peer.agents.connections.permissions import CALLS_PER_DAY
 from peer.agents.connections.store import CallStore, PastCall
 from peer.agents.connections.transport import Call
@@ -88,7 +88,7 @@ def _build_condition(field: Field, options: DecisionOptions, source: str) -> Con
     if field.name in options.max_fields:
         limit = format_value(dump_values([field])[field.name])
         return Condition(name=field.name, max=limit, source=source)
-    if is_empty(field.value):
+    if field.value in (None, {}):  # `equals` has no form for these.
         return Condition(name=field.name, equals="", is_optional=True)
     return Condition(name=field.name, equals=_freeze_value(field.value), source=source)
 

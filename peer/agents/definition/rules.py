@@ -147,8 +147,6 @@ def _parse_condition(name: str, table: Mapping[str, Any]) -> Condition:
         equals = tuple(map(_parse_literal, equals))
     elif equals is not None:
         equals = _parse_literal(equals)
-    if equals in ("", ()) and not table.get("optional"):
-        raise UsageError("an empty value counts as missing", "add optional = true")
     return Condition(
         name=name,
         equals=equals,
@@ -262,9 +260,9 @@ def describe_rule(rule: str | Rule) -> str:
 def _describe_field(condition: Condition, per_day: int) -> str:
     name = _format_toml(truncate(condition.name, _VALUE_CHARS))[1:-1]
     if condition.allows_any_value:
-        return f"any {name}"
-    if condition.equals in ("", ()):
-        return f"{name} empty"
+        return f"any {name} or none"
+    if condition.equals in ("", ()) and condition.is_optional:
+        return f"{name} empty or left out"
     phrase = f"{name} {describe_condition(condition)}"
     totals = [Decimal(condition.sum_per_day)] if condition.sum_per_day else []
     if condition.max and per_day:

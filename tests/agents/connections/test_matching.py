@@ -129,6 +129,20 @@ def test_star_of_a_table_is_one_segment(path: str, is_passed: bool) -> None:
     assert passes({"call": "POST /o/*"}, make_call("", path)) is is_passed
 
 
+@pytest.mark.parametrize(
+    ("approved", "others"),
+    [
+        (("", "/purge?dry_run"), [("", "/purge"), ({"dry_run": ""}, "/purge")]),
+        (({"ids": []},), [({},), ({"ids": None},), ({"ids": ""},)]),
+    ],
+)
+def test_rule_from_a_call_requires_its_empty_values(approved: Any, others: list[Any]) -> None:
+    """CALL-34."""
+    entry = dump_rule(build_rule(SHOP, make_call(*approved), NO_OPTIONS))
+    assert passes(entry, make_call(*approved))
+    assert not any(passes(entry, make_call(*other)) for other in others)
+
+
 def test_calls_count_for_their_rule_and_for_its_edited_form() -> None:
     """CALL-33."""
     rule, other = load(REFUNDS), load(REFUNDS | {"per_day": 4})
