@@ -15,8 +15,7 @@ from peer.agents.connections.fields import (
     Field,
     correct_call,
     dump_values,
-    parse_fields,
-    require_readable,
+    parse_readable_fields,
 )
 from peer.agents.connections.kept_servers import find_request_id, list_server_notes
 from peer.agents.connections.paths import normalize_call
@@ -161,10 +160,9 @@ def _parse_shown_fields(connection: Connection | None, call: Call) -> list[Field
     if connection is None or len(format_call(call)) > MAX_HELD_CHARS:
         return None
     try:
-        require_readable(fields := parse_fields(connection, call))
+        return parse_readable_fields(connection, call)
     except UsageError:
         return None
-    return fields
 
 
 def _build_approvals(

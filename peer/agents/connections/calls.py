@@ -29,7 +29,7 @@ from peer.agents.connections.approvals import (
     report_problem,
 )
 from peer.agents.connections.doubt import explain_doubt
-from peer.agents.connections.fields import parse_fields, require_readable
+from peer.agents.connections.fields import parse_readable_fields
 from peer.agents.connections.http import HttpTransport
 from peer.agents.connections.kept_servers import find_request_id
 from peer.agents.connections.matching import match_call
@@ -361,7 +361,7 @@ class ConnectionClient:
                 f"the call needs approval, but has over {MAX_HELD_CHARS:,} characters",
                 "make it shorter, or tell your owner",
             )
-        require_readable(parse_fields(self._connection, call))
+        parse_readable_fields(self._connection, call)
         if len(store.list_open()) >= MAX_OPEN_CALLS:
             raise UsageError(
                 f"the call needs approval, but {MAX_OPEN_CALLS} already wait for that",

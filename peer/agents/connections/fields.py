@@ -35,6 +35,7 @@ PATH_NAME = r"path\.[0-9]+"
 JSON = "application/json"
 FORM = "application/x-www-form-urlencoded"
 _FORM_BODY = r"[\w.%\[\]-]+=[^\s&]*(&[\w.%\[\]-]+=[^\s&]*)*"
+_JSON_START = r"[\s\ufeff\[]*\{"
 _FORM_NAME = r'[^\[\]{}"\0]+(\[[^\[\]\0]+\])*(\[\])?'
 _PART = re.compile(
     r'(?P<head>\r\nContent-Disposition: form-data; name="(?P<name>[^"\\%;\r\n]+)"'
@@ -264,13 +265,30 @@ def _dump_value(value: Any) -> Any:
     return json.loads(value)
 
 
-def require_readable(fields: Sequence[Field]) -> None:
-    """Raise `UsageError` if a call has more fields than an approval can show."""
+def parse_readable_fields(connection: Connection, call: Call) -> list[Field]:
+    """Return the result of `parse_fields`, or raise `UsageError` if an approval cannot show it.
+
+    A lenient service would find fields in a malformed body. If that were shown as one text, a
+    single flaw would suffice to hide them behind padding, escapes and repeated names.
+    """
+    fields = parse_fields(connection, call)
     if len(fields) > limits.approval_fields_max:
         raise UsageError(
             f"the call needs approval, but has over {limits.approval_fields_max} fields",
             "split it, or tell your owner",
         )
+    if any(field.source == "text" for field in fields) and _is_structured(connection, call.data):
+        raise UsageError(
+            "the call needs approval, but its body is not strictly valid JSON, form or multipart",
+            f"encode it correctly, with at most {_MAX_DEPTH} levels and short names",
+        )
+    return fields
+
+
+def _is_structured(connection: Connection, body: str) -> bool:
+    if not connection.content_type and re.match(_JSON_START, body):
+        return True  # Some services ignore the `Content-Type`, and any text after a JSON value.
+    return _find_source(get_content_type(connection, body)) != "text"
 
 
 def correct_call(connection: Connection, call: Call, texts: Mapping[str, str]) -> Call:

@@ -90,7 +90,17 @@ def test_declared_read_is_free_and_never_replayed(till: Till) -> None:
     assert till.call(search._replace(path="/search/delete")).state == "held"
 
 
-@pytest.mark.parametrize("body", ["a=1&a=2", "&".join(f"a{number}=1" for number in range(101))])
+@pytest.mark.parametrize(
+    "body",
+    [
+        "a=1&a=2",
+        pytest.param("&".join(f"a{number}=1" for number in range(101)), id="many fields"),
+        pytest.param(json.dumps({"to": "x", "k" * 201: 1}), id="long key"),
+        '{"a": 1, "b": NaN, "a": 2}',
+        '\ufeff[{"a": 1, "a": 2}] and more',
+        "a=1&b=%ff&%61=2",
+    ],
+)
 def test_call_that_cannot_be_shown_is_refused_unless_no_person_reads_it(
     till: Till, body: str
 ) -> None:
@@ -99,6 +109,11 @@ def test_call_that_cannot_be_shown_is_refused_unless_no_person_reads_it(
         till.call(HELD._replace(data=body))
     assert not homes.list_calls(till.agent)
     assert till.call(Call("shop", "POST", "/refunds", body)).state == "done"
+
+
+def test_plain_text_is_held(till: Till) -> None:
+    """CALL-30."""
+    assert till.call(HELD._replace(data="[shop] Dear {guest}")).state == "held"
 
 
 def refuse_approved_call(till: Till, refusal: Any, corrected: Call | None = None) -> None:
