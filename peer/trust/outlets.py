@@ -109,7 +109,15 @@ class OutletFilter:
         fields = self._load_item(item_id) if item_id else {}
         if not (any(map(self.is_teammate, authors)) or self._quotes_teammate(fields)):
             return False
-        return self.needs_approval or self._precedes_heartbeat(fields)
+        return self._awaits_approval(fields) or self._precedes_heartbeat(fields)
+
+    def awaits_approval(self, item_id: str) -> bool:
+        """Return whether an item that `withholds` keeps back needs more than a heartbeat."""
+        return self._awaits_approval(self._load_item(item_id))
+
+    def _awaits_approval(self, fields: Row) -> bool:
+        # An item may quote a connection that its author has lost since.
+        return self.needs_approval or (bool(fields.get("private_data")) and not self._is_approved)
 
     @cached_property
     def teammates(self) -> list[Member]:
@@ -120,10 +128,12 @@ class OutletFilter:
     @cached_property
     def needs_approval(self) -> bool:
         """Whether the teammates have private data for which the outlets are not approved."""
-        if not (self.outlets and self.private_data):
-            return False
+        return bool(self.outlets and self.private_data) and not self._is_approved
+
+    @cached_property
+    def _is_approved(self) -> bool:
         decision = self.find_decision()
-        return decision is None or decision.state != "approved"
+        return decision is not None and decision.state == "approved"
 
     @cached_property
     def private_data(self) -> dict[str, dict[str, str]]:

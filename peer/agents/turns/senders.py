@@ -100,7 +100,7 @@ def _tell_sender(
         )
         return
     # Otherwise it waits only for its author's heartbeat.
-    needs_owner = senders.outlet.needs_approval or not senders.accepts_sender(
+    needs_owner = senders.outlet.awaits_approval(message.id) or not senders.accepts_sender(
         message.author, message.id
     )
     if needs_owner and not cause.text:
@@ -195,13 +195,13 @@ def _list_published(agent: LocalPeer, name: str, *kinds: str) -> list[KnowledgeN
 def _find_outlet_trigger(agent: LocalPeer, senders: SenderFilter) -> tuple[str, str] | None:
     """Return the author and the first text that waits for a decision about the agent's outlets."""
     outlet = senders.outlet
-    if not outlet.needs_approval or outlet.find_decision():
+    if not outlet.outlets or outlet.find_decision():
         return None
     for _, message in _list_held_messages(agent):
         if outlet.withholds(message.author, item_id=message.id):
             return message.author, get_text(message)
     for offer in agent.home[AssignmentStore].list_open():
-        if is_offered_here(agent, offer) and outlet.is_teammate(offer.requester):
+        if is_offered_here(agent, offer) and outlet.withholds(offer.requester):
             return offer.requester, offer.text
     nodes = [
         node
@@ -210,7 +210,8 @@ def _find_outlet_trigger(agent: LocalPeer, senders: SenderFilter) -> tuple[str, 
     ]
     for node in sorted(nodes, key=lambda node: node.row_id):
         body = canonical.decode(node.data).get("body") or {}
-        if text := body.get("text") or body.get("reason"):
+        text = body.get("text") or body.get("reason")
+        if text and outlet.withholds(node.author, item_id=node.id):
             return node.author, text
     return None
 
@@ -233,7 +234,9 @@ def _list_outlet_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approva
         details=scope,
         agent=agent.name,
     )
-    holdings = _describe_private_data(senders.outlet)
+    holdings = _describe_private_data(senders.outlet) or [
+        f"{agent.short_name(author)} had a connection or a folder when it wrote this"
+    ]
     if len(holdings) > _MAX_NOTES:
         holdings[_MAX_NOTES:] = ["; ".join(holdings[_MAX_NOTES:])]
     notes = (

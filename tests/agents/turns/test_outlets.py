@@ -236,6 +236,18 @@ def test_approval_ends_when_the_private_data_or_the_outlets_grow(
     assert len(list_pending(shop.team[OWNER])) == is_asked_again
 
 
+@pytest.mark.parametrize("channel", ["note", "insight"])
+def test_text_stays_withheld_after_its_author_has_lost_the_private_data(
+    shop: Shop, channel: str
+) -> None:
+    """CAUSE-23."""
+    shop.run(*CHANNELS[channel])
+    shop.team.configure("clerk", **SANDBOXED)
+    assert not shop.has_leaked()
+    shop.decide()
+    assert shop.has_leaked()
+
+
 def test_answer_that_has_arrived_before_the_data_grew_is_held_and_not_lost(shop: Shop) -> None:
     shop.team.configure("clerk", **SANDBOXED, max_turns=0)
     shop.run("scout", ask_clerk)
