@@ -75,8 +75,11 @@ def _escape_lookalikes(match: re.Match[str]) -> str:
     if not re.search("[A-Za-z0-9]", match[0]):
         return match[0]
     has_letter = re.search("[A-Za-z]", match[0])
+    is_address = re.search("@|://", match[0])
 
     def is_lookalike(char: str) -> bool:
+        if is_address and char > "\xff" and unicodedata.name(char, "").startswith("LATIN"):
+            return True
         if has_letter and unicodedata.name(char, "").startswith(_LOOKALIKE_SCRIPTS):
             return True
         is_variant = char.isalpha() and unicodedata.normalize("NFKC", char).isascii()

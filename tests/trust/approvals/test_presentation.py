@@ -103,3 +103,10 @@ def test_edit_keeps_the_line_ends_and_invisible_characters_that_it_leaves_alone(
 def test_name_and_value_of_an_assignment_may_contain_an_equals_sign() -> None:
     corrections = parse_assignments({"a": 1, "b=c": 2}, ["a=x=y", "b=c=3"])
     assert corrections == {"a": "x=y", "b=c": "3"}
+
+
+def test_rare_latin_letter_is_escaped_only_in_an_address() -> None:
+    """ASK-40."""
+    assert escape_value("bob@\u0261mail.com") == ["bob@<261>mail.com"]
+    assert escape_value("https://g\u0131thub.com") == ["https://g<131>thub.com"]
+    assert escape_value("Y\u0131lmaz") == ["Y\u0131lmaz"]
