@@ -192,6 +192,9 @@ def apply_decision(
         is_lasting=always or (approval.is_lasting and approval.state == "approved"),
     )
     kind = load_kind(peer, approval.kind)
+    changes_rules = kind.is_shared and (always or approval.kind == RULE_KIND)
+    if changes_rules:  # A kill may prevent the request below, and a tick may use up this one.
+        request_rule_update(peer)
     if approve and approval.fields:
         decided = kind.approve_fields(decided, options)
     else:
@@ -199,7 +202,7 @@ def apply_decision(
     kind.start_work()
     if kind.is_shared:
         request_update(peer)
-    if kind.is_shared and (always or approval.kind == RULE_KIND):
+    if changes_rules:
         request_rule_update(peer)
     if approval.kind == REMOTE_KIND:  # Only its host can say that it is approved or denied.
         return next((each for each in kind.list_approvals() if each.id == approval.id), approval)

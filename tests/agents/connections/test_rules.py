@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -271,6 +272,22 @@ def test_always_writes_a_bounded_rule_and_activates_no_other_edit(shop: Shop, ru
     assert file.read_text() == edited
     ask(shop, 300)
     assert list_paid(shop) == [500, 400]
+
+
+@pytest.mark.costly
+def test_rule_can_be_revoked_elsewhere_after_a_kill_during_always(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ASK-23."""
+    define(shop, "")
+    [approval] = ask(shop, 500)
+    with monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+        kill = Mock(side_effect=KeyboardInterrupt)
+        patch.setattr("peer.agents.definition.editing.write_definition", kill)
+        shop.server.run(["approve", approval["id"], "--always"])
+    shop.sync()
+    [rule] = shop.laptop("approve", "--all", "--json").json
+    assert rule["details"]["kind"] == "rule"
 
 
 @pytest.mark.costly
