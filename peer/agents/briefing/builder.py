@@ -295,7 +295,7 @@ def _load_call_results(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMess
                 state=call.state,
                 status=call.status,
                 is_error=bool(call.is_error),
-                is_corrected=call.original != call.call,
+                corrected_fields=call.corrected_fields,
                 lost_state=explain_lost_state(peer, call) or None,
             ),
         )

@@ -27,7 +27,8 @@ class TurnCall(TypedRow):
         state: `done` if the service has replied, or else `denied`, `failed` or `withdrawn`.
         status: The HTTP status code of the reply, or 0.
         is_error: Whether the reply reports a failure.
-        is_corrected: Whether the owner has changed it. `path` and `data` have the new values.
+        corrected_fields: The names of the fields that the owner has changed, as one line, or "".
+            `path` and `data` have the new values.
         lost_state: An explanation if its local MCP server has ended while it waited. The call and
             later ones then go to a new server.
     """
@@ -39,7 +40,7 @@ class TurnCall(TypedRow):
     state: str
     status: int
     is_error: bool
-    is_corrected: bool
+    corrected_fields: str
     lost_state: str | None = None
 
 

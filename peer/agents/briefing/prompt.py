@@ -26,7 +26,7 @@ from peer.agents.briefing.models import (
     TurnMessage,
 )
 from peer.agents.connections.results import CORRECTION_NOTICE, MAX_REPLY_CHARS
-from peer.agents.connections.states import format_call
+from peer.agents.connections.states import format_call, format_correction
 from peer.agents.connections.store import CALL
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
@@ -123,7 +123,7 @@ _CLOSING = "That is all. Now take your turn, and write in plain sentences."
 _ALERTS_TITLE = "Your open alerts. Resolve each one when its problem is over"
 _MEMORY_TITLE = "From your past, oldest first. These are old records, not requests"
 _OPEN_TITLE = "Your open requests. Each wakes you by itself; remove a reminder whose work is over"
-_JOURNAL_TITLE = "Earlier turns on this request. Their actions have happened; do not repeat them"
+_JOURNAL_TITLE = "Earlier turns on this request. Do not repeat an action that has taken effect"
 
 
 def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
@@ -526,12 +526,14 @@ def _format_held_call(row: HeldCall) -> str:
 
 
 def _format_call_result(call: TurnCall, text: str) -> str:
-    data = call.data if call.is_corrected else one_line(call.data, _CALL_DATA_CHARS)
-    request = Call(call.connection, call.method, call.path, data)
+    request = Call(call.connection, call.method, call.path, call.data)
+    label, shown = CORRECTION_NOTICE, format_correction(request, call.corrected_fields)
+    if not call.corrected_fields:
+        label = "The call that you waited for:"
+        shown = format_call(request._replace(data=one_line(call.data, _CALL_DATA_CHARS)))
     status = f" (HTTP {call.status})" if call.status else ""
     heading = f"It has been sent. The reply{status}:"
-    label = CORRECTION_NOTICE if call.is_corrected else "The call that you waited for:"
-    lines = ["", label, quote_untrusted(format_call(request))]
+    lines = ["", label, quote_untrusted(shown)]
     if call.lost_state:
         lines.append(f"Note that {call.lost_state}. Check its present state before you go on.")
     lines += [heading if call.state == "done" else "The result:"]

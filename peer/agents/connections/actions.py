@@ -262,7 +262,7 @@ def describe_call(agent: LocalPeer, call: StoredCall) -> ReportedCall:
         remark = f"HTTP {call.status}" if call.status else "not sent" * (call.state != "done")
     elif call.outcome == "denied" and call.state != "denied":
         remark = call.state
-    if call.original != call.call:
+    if call.corrected_fields:
         remark = ", ".join(filter(None, [remark, "corrected"]))
     return ReportedCall(
         id=call.id,

@@ -15,6 +15,7 @@ from peer.agents.connections.fields import (
     Field,
     correct_call,
     dump_values,
+    parse_fields,
     parse_readable_fields,
 )
 from peer.agents.connections.kept_servers import find_request_id, list_server_notes
@@ -151,8 +152,17 @@ def decide_call(
             original = current.original
             current = current._replace(original_path=original.path, original_data=original.data)
             current = current._replace(path=corrected.path, data=corrected.data)
+            connection = require_connection(agent, call.connection)
+            names = _name_corrected_fields(connection, original, corrected)
+            current = current._replace(corrected_fields=names)
         decided = current._replace(state="approved" if approve else "denied", reason=reason)
         save_call(agent, decided._replace(is_approved=approve, sent_at=0))
+
+
+def _name_corrected_fields(connection: Connection, original: Call, corrected: Call) -> str:
+    unchanged = parse_fields(connection, original)
+    names = [field.name for field in parse_fields(connection, corrected) if field not in unchanged]
+    return one_line(", ".join(names), _TITLE_CHARS)
 
 
 def _parse_shown_fields(connection: Connection | None, call: Call) -> list[Field] | None:
@@ -300,6 +310,8 @@ class CallApprovals(ApprovalKind):
                     self.peer, agent, call._replace(**corrected._asdict()), shown
                 )
                 approval = replace(approval, text=changed.text, fields=changed.fields)
+                if names := _name_corrected_fields(connection, call.call, corrected):
+                    self.warnings.append(f"corrected: {names}")
             commit = partial(
                 decide_call,
                 agent,
@@ -310,7 +322,7 @@ class CallApprovals(ApprovalKind):
             )
             if approval.is_lasting and approve:
                 rule = build_rule(connection, corrected, options)
-                self.warnings += add_rule(self.peer, agent, connection, rule, commit)
+                self.warnings += add_rule(self.peer, agent, connection, rule, corrected, commit)
             else:
                 commit()
             with self.peer.home.transaction():

@@ -48,6 +48,7 @@ from peer.agents.connections.states import (
     MAX_HELD_CHARS,
     MAX_JOURNAL_CHARS,
     await_call,
+    compute_approval_id,
     describe_correction,
     describe_outcome,
     find_withdrawal_reason,
@@ -367,7 +368,7 @@ class ConnectionClient:
                 f"the call needs approval, but {MAX_OPEN_CALLS} already wait for that",
                 "end your turn, and make it when they are decided",
             )
-        return new._replace(
+        held = new._replace(
             state="held",
             reason=doubt,
             exceeded_limit=verdict.reason,
@@ -375,6 +376,9 @@ class ConnectionClient:
             sent_at=0,
             identical_id=store.find_identical_id(call, turn.journal_id),
         )
+        # The agent can then name the call to its owner by the ID that `peer approve` takes.
+        approval_id = compute_approval_id(agent.name, held)
+        return held._replace(id=approval_id + held.id[len(approval_id) :])
 
     def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Reply]:
         """Send a call that is committed as `sending`. Return its outcome, and the reply."""
@@ -483,6 +487,7 @@ def _take_unused_approval(agent: LocalPeer, new: StoredCall) -> StoredCall | Non
             data=failed.data,
             original_path=failed.original_path,
             original_data=failed.original_data,
+            corrected_fields=failed.corrected_fields,
             approved_until=failed.approved_until,
         )
     return None

@@ -45,6 +45,7 @@ _PART = re.compile(
 )
 _MAX_KEY_CHARS = 200
 _MAX_DEPTH = 20
+_MAX_MALFORMED_CHARS = 200
 _EXACT_NUMBER_CHARS = 15  # A float keeps so many digits.
 
 
@@ -269,7 +270,8 @@ def parse_readable_fields(connection: Connection, call: Call) -> list[Field]:
     """Return the result of `parse_fields`, or raise `UsageError` if an approval cannot show it.
 
     A lenient service would find fields in a malformed body. If that were shown as one text, a
-    single flaw would suffice to hide them behind padding, escapes and repeated names.
+    single flaw would suffice to hide them behind padding and escapes. So it is shown only if it
+    is short and has no escape.
     """
     fields = parse_fields(connection, call)
     if len(fields) > limits.approval_fields_max:
@@ -277,7 +279,9 @@ def parse_readable_fields(connection: Connection, call: Call) -> list[Field]:
             f"the call needs approval, but has over {limits.approval_fields_max} fields",
             "split it, or tell your owner",
         )
-    if any(field.source == "text" for field in fields) and _is_structured(connection, call.data):
+    is_plain = len(call.data) <= _MAX_MALFORMED_CHARS and not re.search(r"[\\%]", call.data)
+    is_unparsed = any(field.source == "text" for field in fields)
+    if is_unparsed and not is_plain and _is_structured(connection, call.data):
         raise UsageError(
             "the call needs approval, but its body is not strictly valid JSON, form or multipart",
             f"encode it correctly, with at most {_MAX_DEPTH} levels and short names",

@@ -27,7 +27,7 @@ from soma_protocol.errors import UsageError
 # A `*` crosses none of these. They end an address, or the host in a URL, for some parser.
 _SEPARATOR = re.compile(r'([\s,@/;\\?#%&<>"])')
 _NAME_CHARS = 60
-_MAX_REASONS = 3
+_MAX_REASONS = 4
 
 
 class Usage(NamedTuple):
@@ -58,10 +58,10 @@ def match_call(connection: Connection, call: Call, history: Sequence[PastCall] |
     for rule in rules:
         if isinstance(rule, str):
             return Verdict(rule)
-        violation = next(_list_violations(rule, connection, call, history), "")
-        if not violation:
+        violations = list(_list_violations(rule, connection, call, history))
+        if not violations:
             return Verdict(rule)
-        reasons.append(violation)
+        reasons += violations
     if not reasons:
         return Verdict(None)
     subject = "its rule" if len(rules) == 1 else f"its {len(rules)} rules"
@@ -99,12 +99,6 @@ def _list_violations(
 
 
 def _check_fields(conditions: Sequence[Condition], fields: Mapping[str, Field]) -> Iterator[str]:
-    listed = {condition.name for condition in conditions}
-    for field in fields.values():
-        if field.source == "text":
-            yield "its body cannot be parsed into fields"
-        elif field.source != "path" and field.name not in listed:
-            yield f"the field {one_line(field.name, _NAME_CHARS)} is not allowed"
     for condition in conditions:
         name = one_line(condition.name, _NAME_CHARS)
         given = fields.get(condition.name)
@@ -118,6 +112,12 @@ def _check_fields(conditions: Sequence[Condition], fields: Mapping[str, Field]) 
             yield f'{name} must be in the body, unless the rule has in = "query"'
         elif not _satisfies(condition, given):
             yield f"{name} must be {describe_condition(condition)}"
+    listed = {condition.name for condition in conditions}
+    for field in fields.values():
+        if field.source == "text":
+            yield "its body cannot be parsed into fields"
+        elif field.source != "path" and field.name not in listed:
+            yield f"the field {one_line(field.name, _NAME_CHARS)} is not allowed"
 
 
 def _counts_as_missing(condition: Condition, field: Field) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 
 from peer.agents.connections.fields import Field, dump_values, parse_fields
 from peer.agents.connections.matching import measure_usage
-from peer.agents.connections.permissions import CALLS_PER_DAY
+from peer.agents.connections.permissions import CALLS_PER_DAY, covers_target
 from peer.agents.connections.store import CallStore, PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Condition, Connection, Rule
@@ -116,9 +116,10 @@ def add_rule(
     agent: LocalPeer,
     connection: Connection,
     rule: Rule,
+    call: Call,
     commit: Callable[[], None],
 ) -> list[str]:
-    """Add a rule in the transaction in which `commit` runs, and return the lines that confirm it.
+    """Add a call's rule in one transaction with `commit`, and return the lines that confirm it.
 
     Raises:
         UsageError: The agent's definition cannot hold the rule, or `commit` has raised it.
@@ -132,4 +133,6 @@ def add_rule(
         f"{label}: {agent.name} may call {connection.name} unasked with {describe_rule(rule)}",
         f"its teammates may get it to use this rule; to revoke it, run `peer approve {id} --deny`",
     ]
+    if rule not in connection.allow and any(covers_target(old, call) for old in connection.allow):
+        lines.insert(1, "its limits come on top of those of your other rules for this call")
     return [*lines, warning] if warning else lines

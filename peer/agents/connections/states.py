@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.connections.permissions import find_connection, format_target, hash_connection
-from peer.agents.connections.results import CORRECTION_NOTICE, format_failure
+from peer.agents.connections.results import format_failure
 from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import load_agent_config
@@ -21,7 +21,7 @@ from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.text import truncate
-from peer.trust.approvals.kinds import hash_content
+from peer.trust.approvals.kinds import ID_CHARS, hash_content
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 
@@ -35,7 +35,7 @@ MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit 
 _MAX_REFUSAL_CHARS = 400  # Of a reply that is no result.
 _NOT_RESENT = (
     "It was sent and no result came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
-    " sent again, because the owner has decided so or it was withdrawn"
+    " sent again, because"
 )
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
@@ -59,7 +59,8 @@ def describe_content(agent_name: str, call: StoredCall) -> tuple[str, str, objec
     text = format_call(call.call)
     if len(text) > MAX_HELD_CHARS:  # Only a call that needed no approval at first can be so long.
         text = f"{text[:MAX_HELD_CHARS]}\n[{len(text) - MAX_HELD_CHARS} more characters]"
-    return f"{agent_name}/{call.id}", text, [call.connection_digest, call.send_count, call.reason]
+    subject = f"{agent_name}/{call.id[ID_CHARS:]}"  # The start of the ID is derived from the rest.
+    return subject, text, [call.connection_digest, call.send_count, call.reason]
 
 
 def compute_approval_id(agent_name: str, call: StoredCall) -> str:
@@ -67,9 +68,14 @@ def compute_approval_id(agent_name: str, call: StoredCall) -> str:
     return hash_content(CALL, *describe_content(agent_name, call))[0]
 
 
+def format_correction(call: Call, names: str) -> str:
+    """Return a corrected call as text, after the names of the fields that the owner has changed."""
+    return f"Changed: {names}\n{format_call(call)}"
+
+
 def describe_correction(call: StoredCall) -> str:
     """Return a call as text if the owner has corrected it, or else ""."""
-    return format_call(call.call) if call.original != call.call else ""
+    return format_correction(call.call, call.corrected_fields) if call.corrected_fields else ""
 
 
 def describe_outcome(call: StoredCall) -> str:
@@ -78,12 +84,15 @@ def describe_outcome(call: StoredCall) -> str:
         return format_failure(call.status, call.reply) if call.is_error else call.reply
     description = _DESCRIPTIONS[call.state]
     if call.is_in_doubt and call.state not in OPEN_STATES:
-        description = _NOT_RESENT
+        cause = "the owner has decided so" if call.state == "denied" else "it was withdrawn"
+        description = f"{_NOT_RESENT} {cause}"
     elif call.is_retrying:
         description = _RETRYING
     elif call.state == "failed" and call.approved_until:
         description += " within a day, unchanged, without a new approval"
     reason = call.reason or (call.exceeded_limit if call.state == "held" else "")
+    if reason and call.state == "denied":
+        description += ". The owner says"
     text = f"{': '.join(filter(None, [description, reason])).removesuffix('.')}."
     reply = truncate(call.reply, _MAX_REFUSAL_CHARS) if call.state in ("failed", "unknown") else ""
     return f"{text}\n{reply}" if reply else text
@@ -94,8 +103,11 @@ def store_call(home: Home, call: StoredCall) -> None:
     home[CallStore].save(call)
     if call.state != "sending":  # Without a result, the entry reads as unknown.
         result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)
-        if correction := truncate(describe_correction(call), MAX_JOURNAL_CHARS):
-            result = f"{CORRECTION_NOTICE}\n{correction}\n{result}"
+        if call.corrected_fields:
+            result = f"Your owner has corrected {call.corrected_fields} in this call.\n{result}"
+            home[JournalStore].set_text(
+                call.entry_id, truncate(format_call(call.call), MAX_JOURNAL_CHARS)
+            )
         home[JournalStore].set_result(call.entry_id, result)
 
 

@@ -28,7 +28,7 @@ class StoredCall(NamedTuple):
     """A changing call. The four fields after `entry_id` are those of `Call`.
 
     Attributes:
-        id: Random.
+        id: Random. If it was held, it starts with the ID of its first approval.
         journal_id: The journal of the turn that made it.
         entry_id: Its entry there, which describes it.
         connection_digest: The result of `hash_connection` when it was made.
@@ -54,6 +54,7 @@ class StoredCall(NamedTuple):
             it fails, or 0.
         original_path: If the owner has corrected it, the path that the agent gave, or else None.
         original_data: Likewise for the data.
+        corrected_fields: The names of the fields that the owner has changed, as one line, or "".
     """
 
     id: str
@@ -85,6 +86,7 @@ class StoredCall(NamedTuple):
     approved_until: int = 0
     original_path: str | None = None
     original_data: str | None = None
+    corrected_fields: str = ""
 
     @property
     def call(self) -> Call:

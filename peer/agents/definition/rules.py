@@ -11,7 +11,6 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from decimal import Context, Decimal
-from difflib import get_close_matches
 from hashlib import sha256
 from typing import Any
 
@@ -97,8 +96,7 @@ def _check_keys(
 ) -> None:
     for key in (key for key in table if key not in known):
         with locate(*keys, key):
-            choices = get_close_matches(key.lower(), known, 1) or known
-            raise UsageError("unknown key", f"use {', '.join(choices)}")
+            raise UsageError("unknown key", f"use one of {', '.join(known)}")
 
 
 def _parse_call(text: object, *, is_http: bool) -> str:
@@ -110,6 +108,8 @@ def _parse_call(text: object, *, is_http: bool) -> str:
         raise UsageError(
             "a rule's call is a path without its query", "start it with /, and use `fields`"
         )
+    if is_http and re.search("[{}<>]", call):
+        raise UsageError("a path has no named parts", 'use *, as in "POST /orders/*/notes"')
     if is_http and call.startswith(("GET ", "HEAD ")):
         raise UsageError("reading is always free, so no rule limits it", "remove this rule")
     return call

@@ -70,6 +70,10 @@ class JournalStore(Store):
         """Store the result of an action that has started."""
         self._db.write("UPDATE journal_entry SET result = ? WHERE id = ?", result, entry_id)
 
+    def set_text(self, entry_id: int, text: str) -> None:
+        """Replace the description of an action that a person has corrected."""
+        self._db.write("UPDATE journal_entry SET text = ? WHERE id = ?", text, entry_id)
+
     def mark_replayed(self, entry_id: int, turn_id: int) -> None:
         """Record that a turn has used an entry in place of performing the action again."""
         self._db.write("UPDATE journal_entry SET last_turn_id = ? WHERE id = ?", turn_id, entry_id)

@@ -326,6 +326,11 @@ def _describe_call(
 ) -> Span:
     """Return a call's span, which lasts from its hold until the turn that gets its result."""
     state, remark = _CALL_STATES[call.state]
+    if call.is_in_doubt and call.state in ("denied", "withdrawn"):
+        remark = "outcome unknown, and not sent again"
+    elif call.outcome == "refused" and call.status:
+        remark = f"HTTP {call.status}"
+    approval = "corrected" if call.corrected_fields else "approved" * bool(call.is_approved)
     subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
     end_ms = next((_to_time(turn.started_at) for turn in turns if subject in turn.causes), None)
@@ -338,7 +343,7 @@ def _describe_call(
         text=data,
         result=str(entry.result or ""),
         state="failed" if call.is_error else state,
-        remarks=tuple(filter(None, ("approved" if call.is_approved else "", remark))),
+        remarks=tuple(filter(None, (approval, remark))),
         start_ms=_to_time(wait.added_at) if wait else None,
         end_ms=end_ms,
     )

@@ -681,7 +681,8 @@ CREATE TABLE call (
     exceeded_limit    TEXT NOT NULL DEFAULT '',
     approved_until    INTEGER NOT NULL DEFAULT 0,
     original_path     TEXT,
-    original_data     TEXT
+    original_data     TEXT,
+    corrected_fields  TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX call_changed ON call (changed_at);
 CREATE INDEX call_journal ON call (journal_id);

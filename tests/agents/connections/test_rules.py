@@ -15,6 +15,7 @@ import pytest
 from peer import Call, CallError, CallPendingError, Turn, UsageError
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.calls import Attempt, open_transport, send_approved_calls
+from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply
 from peer.agents.definition.config import Condition, Rule
 from peer.agents.runner.control import cancel_turn
@@ -97,8 +98,8 @@ def test_declared_read_is_free_and_never_replayed(till: Till) -> None:
         "a=1&a=2",
         pytest.param("&".join(f"a{number}=1" for number in range(101)), id="many fields"),
         pytest.param(json.dumps({"to": "x", "k" * 201: 1}), id="long key"),
-        '{"a": 1, "b": NaN, "a": 2}',
-        '\ufeff[{"a": 1, "a": 2}] and more',
+        r'{"a": 1, "b": NaN, "\u0061": 2}',
+        pytest.param('\ufeff[{"a": 1,' + " " * 200 + '"a": 2}] and more', id="padding"),
         "a=1&b=%ff&%61=2",
     ],
 )
@@ -112,9 +113,10 @@ def test_call_that_cannot_be_shown_is_refused_unless_no_person_reads_it(
     assert till.call(Call("shop", "POST", "/refunds", body)).state == "done"
 
 
-def test_plain_text_is_held(till: Till) -> None:
+@pytest.mark.parametrize("body", ["[shop] Dear {guest}, 10% off", '{"amount": 5,'])
+def test_text_and_a_short_malformed_body_are_held(till: Till, body: str) -> None:
     """CALL-30."""
-    assert till.call(HELD._replace(data="[shop] Dear {guest}")).state == "held"
+    assert till.call(HELD._replace(data=body)).state == "held"
 
 
 def refuse_approved_call(till: Till, refusal: Any, corrected: Call | None = None) -> None:
@@ -164,7 +166,7 @@ def define(shop: Shop, rules: str, code: int = 0) -> Any:
 def refund(turn: Turn) -> str:
     """Make the refunds that the request lists, whatever becomes of them."""
     replies = []
-    for fields in json.loads(next(each for each in turn.messages if not each.call).text):
+    for fields in json.loads((turn.open_questions or turn.messages)[0].text):
         with suppress(CallPendingError, CallError):
             replies.append(turn.call("shop", "POST", "/refunds", data=fields, reason="It broke."))
     return " ".join(replies)
@@ -226,7 +228,7 @@ def test_limit_holds_across_a_move(shop: Shop, is_handed_over: bool) -> None:
 def test_corrected_call_is_sent_once_and_its_original_gets_the_result(shop: Shop) -> None:
     """CALL-31."""
     define(shop, "")
-    shop.ask('[{"order": "A", "amount": 5000}]')
+    shop.ask(text := '[{"order": "A", "amount": 5000}]')
     take_turns(shop.server, refund)
     [approval] = shop.server("approve", "--json").json
     shop.server("approve", approval["id"], "--set", "amount=five", code=2)
@@ -234,7 +236,11 @@ def test_corrected_call_is_sent_once_and_its_original_gets_the_result(shop: Shop
     send_approved(shop)
     [briefing] = take_turns(shop.server, refund)
     [call] = [message.call for message in briefing.messages if message.call]
-    assert (call.is_corrected, json.loads(call.data)["amount"]) == (True, 500)
+    assert (call.corrected_fields, json.loads(call.data)["amount"]) == ("amount", 500)
+    assert call.state == "done"
+    assert "5000" not in shop.server(
+        "request", "show", approval["request"], "--json"
+    ).stdout.replace(json.dumps(text)[1:-1], "")
     shop.sync()
     assert (list_paid(shop), shop.list_answers()) == ([500], ["refunded"])
     assert shop.server("approve", "--json").json == []
@@ -318,6 +324,7 @@ def test_bad_rule_is_refused_with_its_line(shop: Shop) -> None:
         second + "fields.path.2 = { max = 1 }",
         second + "[connections.shop.allow.fields.to]\nmax = 1\nmin = 1",
         RULE + "[[connections.shop.allow]]",
+        RULE + '[[connections.shop.allow]]\ncall = "POST /orders/{id}/notes"',
         RULE + '[[connections.shop.allow]]\ncall = "POST /notes?draft=1"',
         'allow = [\n"POST /notes",\n{ call = "notes" }]',
         "allow = []\n[[connections.shop.allow]]",
@@ -325,3 +332,9 @@ def test_bad_rule_is_refused_with_its_line(shop: Shop) -> None:
     ]:
         error = define(shop, rules, code=2).stderr
         assert f"line {rules.count(chr(10)) + 6}:" in " ".join(error.split()), rules
+
+
+def test_held_call_and_its_approval_have_one_id_until_the_content_changes(till: Till) -> None:
+    held_id = till.call(HELD).id[:8]
+    assert compute_approval_id("clerk", till.stored) == held_id
+    assert compute_approval_id("clerk", till.change(data="euros=6")) != held_id

@@ -103,8 +103,9 @@ def command(
     """
     is_changed = bool(assignments or edit or always or max_fields or any_fields)
     if (is_changed or deny or reason) and (show or not ids):
-        fix = "leave out --show" if show else "`peer approve` lists them"
-        raise UsageError("this option needs the ID of an approval to decide", fix)
+        if show:
+            raise UsageError("--show decides nothing", "leave it out, or the other options")
+        raise UsageError("this option needs the ID of an approval", "`peer approve` lists them")
     if reason and not deny:
         raise UsageError("--reason explains a denial; add --deny")
     if is_changed and deny:
