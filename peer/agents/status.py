@@ -356,7 +356,7 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
 
 
 def list_approved_grants(agent: LocalPeer) -> list[str]:
-    """Return an imperative phrase for each sender that the owner has approved for good."""
+    """Return an imperative phrase for each sender and outlet that the owner has approved."""
     from peer.agents.turns import senders  # `peer status` imports this module.
 
     return list(senders.list_grants(agent))

@@ -50,9 +50,8 @@ def load_decisions(home: Home, kind: str) -> list[Decision]:
 
 
 def _hash_texts(texts: Iterable[str]) -> str:
-    return hashlib.sha256(" ".join(sorted(texts)).encode(errors="replace")).hexdigest()[
-        :_DIGEST_CHARS
-    ]
+    data = " ".join(sorted(texts)).encode(errors="replace")
+    return hashlib.sha256(data).hexdigest()[:_DIGEST_CHARS]
 
 
 def _index_private_data(rights: Iterable[Right]) -> dict[str, Right]:
@@ -76,7 +75,7 @@ def hash_private_data(rights: Iterable[Right]) -> str | None:
 
 
 class OutletFilter:
-    """Decides what an agent's outlets keep from it. Its arguments are those of `SenderFilter`.
+    """The filter for the text that an agent's outlets keep from it, built by `SenderFilter`.
 
     Attributes:
         outlets: A noun phrase for each outlet of the agent.

@@ -379,7 +379,7 @@ class OpenApproval:
 
     Attributes:
         digest: The hash of its content, from which `id` is derived.
-        asked_at: The time of the request. It tells apart requests with the same content.
+        asked_at: The time at which it was asked. It tells apart approvals with the same content.
         agent: The name of the agent that waits for the decision, or "".
         request: The ID of that agent's request that waits for it, or "".
         lasting: A phrase that says what an approval for good covers, or "" if there is none.
@@ -420,7 +420,7 @@ class FieldCorrection:
 
 @record(kw_only=True)
 class OpenApprovals:
-    """The `ids` of all of a machine's open requests, and one that is `new` to the recipient.
+    """The `ids` of all of a machine's open approvals, and one that is `new` to the recipient.
 
     With `lists_rules`, they are instead the rules of its agents, which a denial revokes.
     """

@@ -62,12 +62,12 @@ def open_chat(
 
 
 def read_code(terminal: Terminal, position: int = 0) -> str:
-    """Wait for the request at a position among those that were shown, and return its code."""
+    """Wait for the approval at a position among those that were shown, and return its code."""
 
     def list_codes() -> list[str]:
         return list(dict.fromkeys(re.findall(r"(?m)^┃ /approve (\d+)", terminal.read_screen())))
 
-    terminal.wait_until(lambda: list_codes()[position:], "a request")
+    terminal.wait_until(lambda: list_codes()[position:], "an approval")
     return list_codes()[position]
 
 
@@ -98,12 +98,12 @@ def test_local_agent_exchanges_files_asks_back_and_proposes(laptop: Account) -> 
         (directory / "AGENTS.md").write_text("- Be brief.\n")
         laptop("tick")
         code = read_code(terminal, 1)
-        [request] = laptop("approve", "--json").json
-        for guess in ("", "1", outdated, request["id"]):
+        [approval] = laptop("approve", "--json").json
+        for guess in ("", "1", outdated, approval["id"]):
             terminal.press(f"/approve {guess}", "Tab", "Enter")
         terminal.submit("yes")
         terminal.wait_for_text("Got the question yes")
-        assert laptop("approve", "--json").json == [request]
+        assert laptop("approve", "--json").json == [approval]
         terminal.submit(f"/approve {code}")
         wait_until(lambda: "Be kind" in (directory / "AGENTS.md").read_text())
     assert laptop("inbox", "--json").json == []

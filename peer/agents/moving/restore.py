@@ -128,7 +128,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         _restore_mail(agent)
         _restore_knowledge(agent)
         _restore_routines(agent, plan)
-        # The conversations of engines and the requests for approval stay on the old machine.
+        # The conversations of engines and the approvals stay on the old machine.
         database.db.write("UPDATE turn SET sessions = '{}'")
         database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
         database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())

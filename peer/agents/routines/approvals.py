@@ -70,14 +70,14 @@ class RoutineApprovals(ApprovalKind):
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield an approval for each routine that waits for one, or that the user has approved."""
-        for _, routine, request in self._list_subjects():
-            if not routine.is_approved or request.state != "open":
-                yield request
+        for _, routine, approval in self._list_subjects():
+            if not routine.is_approved or approval.state != "open":
+                yield approval
 
     def decide(self, approval: Approval) -> None:
         """Start or remove the routine. An approval that outlives that is withdrawn by a tick."""
-        for agent, routine, request in self._list_subjects():
-            if request.id != approval.id:
+        for agent, routine, listed in self._list_subjects():
+            if listed.id != approval.id:
                 continue
             if approval.state != "approved":
                 remove_routine(agent, routine.name)

@@ -2,7 +2,7 @@
 
 `peer.trust.senders` has the rule. Such a message is a cause in the state `unaccepted`. Each tick of
 the agent reviews those: it releases or refuses them once the owner has decided. Otherwise it keeps
-one request for each sender, and one for the agent's outlets, in the home of the agent's host.
+one approval for each sender, and one for the agent's outlets, in the home of the agent's host.
 """
 
 from __future__ import annotations
@@ -60,15 +60,15 @@ def review_held_messages(agent: LocalPeer) -> None:
             elif find_allowed_ids(agent, Action.WAKE, [message]):
                 release_cause(agent, cause, message)
         continue_requests(agent)
-    requests = store.list_causes("unaccepted") or _find_outlet_trigger(agent, _build_filter(agent))
-    if requests and find_host_folder(agent.folder):
+    withheld = store.list_causes("unaccepted") or _find_outlet_trigger(agent, _build_filter(agent))
+    if withheld and find_host_folder(agent.folder):
         with suppress(SomaError), open_host(agent) as host:  # The next tick tries again.
-            for request in _list_open_requests(host, agent):
-                require_approval(host, request)
+            for approval in _list_open_approvals(host, agent):
+                require_approval(host, approval)
     senders = _build_filter(agent)
     for cause, message in _list_held_messages(agent):
         with suppress(SomaError):
-            _tell_sender(agent, senders, cause, message)
+            _notify_sender(agent, senders, cause, message)
 
 
 def _list_held_messages(agent: LocalPeer) -> Iterator[tuple[Cause, StoredMessage]]:
@@ -88,7 +88,7 @@ def _find_denial(senders: SenderFilter, message: StoredMessage) -> Decision | No
     return next((each for each in decisions if each and each.state == "denied"), None)
 
 
-def _tell_sender(
+def _notify_sender(
     agent: LocalPeer, senders: SenderFilter, cause: Cause, message: StoredMessage
 ) -> None:
     """Refuse a message that the owner has denied, or else say once that it waits."""
@@ -108,8 +108,8 @@ def _tell_sender(
             f"Your message waits until the owner of {agent.name} lets it take messages from you. "
             "It is delivered then, so do not send it again."
         )
-        mark_told = partial(agent.home[TurnStore].save_cause, cause._replace(text=text))
-        _send_notice(agent, message, text, mark_told, is_last=False)
+        mark_notified = partial(agent.home[TurnStore].save_cause, cause._replace(text=text))
+        _send_notice(agent, message, text, mark_notified, is_last=False)
 
 
 def _drop_cause(agent: LocalPeer, cause: Cause, message: StoredMessage) -> None:
@@ -148,13 +148,13 @@ def _send_notice(
     )
 
 
-def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
-    yield from _list_sender_requests(host, agent)
-    yield from _list_outlet_requests(host, agent)
+def _list_open_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
+    yield from _list_sender_approvals(host, agent)
+    yield from _list_outlet_approvals(host, agent)
 
 
-def _list_sender_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
-    """Yield a request with the first held message of each sender that awaits a decision."""
+def _list_sender_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
+    """Yield an approval with the first held message of each sender that awaits a decision."""
     senders = _build_filter(agent)
     seen = set()
     for _, message in _list_held_messages(agent):
@@ -165,7 +165,7 @@ def _list_sender_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approva
             continue
         seen.add(sender.name)
         scope = senders.describe_scope(sender)
-        request = build_approval(
+        approval = build_approval(
             host,
             SENDER_KIND,
             f"{agent.name}/{sender.name}",
@@ -182,7 +182,7 @@ def _list_sender_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approva
                 f"{agent.name} has {', '.join(rights)}",
             ]
         extent = f"this covers all that {sender.name} writes or attaches, until you deny it"
-        yield replace(request, notes=(*reasons, extent))
+        yield replace(approval, notes=(*reasons, extent))
 
 
 def _list_published(agent: LocalPeer, name: str, *kinds: str) -> list[KnowledgeNode]:
@@ -216,15 +216,15 @@ def _find_outlet_trigger(agent: LocalPeer, senders: SenderFilter) -> tuple[str, 
     return None
 
 
-def _list_outlet_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
-    """Yield the request about an agent's outlets, if a text waits for it."""
+def _list_outlet_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
+    """Yield the approval about an agent's outlets, if a text waits for it."""
     senders = _build_filter(agent)
     trigger = _find_outlet_trigger(agent, senders)
     if trigger is None:
         return
     author, text = trigger
     scope = senders.outlet.describe_scope()
-    request = build_approval(
+    approval = build_approval(
         host,
         OUTLET_KIND,
         agent.name,
@@ -245,7 +245,7 @@ def _list_outlet_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approva
         *holdings,
         "this covers all of your agents' text, until that list grows or you deny it",
     )
-    yield replace(request, notes=notes)
+    yield replace(approval, notes=notes)
 
 
 def _describe_private_data(outlet: OutletFilter) -> list[str]:
@@ -255,8 +255,8 @@ def _describe_private_data(outlet: OutletFilter) -> list[str]:
 
 def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
     """Return the id of an approval for which a sender's messages to an agent wait, or ""."""
-    requests = _list_open_requests(host, agent)
-    return next((each.id for each in requests if each.agent in (sender, agent.name)), "")
+    approvals = _list_open_approvals(host, agent)
+    return next((each.id for each in approvals if each.agent in (sender, agent.name)), "")
 
 
 def explain_missing_insights(host: LocalPeer, agent: LocalPeer) -> Iterator[tuple[list[str], str]]:
@@ -275,8 +275,8 @@ def explain_missing_insights(host: LocalPeer, agent: LocalPeer) -> Iterator[tupl
         is_undecided = senders.describe_rights(sender) and not senders.find_decision(sender)
         if is_undecided and not senders.accepts_sender(name, insights[0].id):
             unaccepted.append(name)
-    for request in _list_outlet_requests(host, agent) if unapproved else ():
-        yield unapproved, f"decide with `peer approve {request.id}`"
+    for approval in _list_outlet_approvals(host, agent) if unapproved else ():
+        yield unapproved, f"decide with `peer approve {approval.id}`"
     if unaccepted:
         command = f"peer agent add {agent.name}"
         yield unaccepted, f"list them in `accept_from` in its agent.toml, and run `{command}`"
@@ -318,9 +318,9 @@ class SenderApprovals(ApprovalKind):
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield the open requests, and the decisions that are in effect."""
+        """Yield the open approvals, and the decisions that are in effect."""
         for agent in iter_hosted_agents(self.peer):
-            yield from self._list_requests(agent)
+            yield from self._list_open(agent)
             for decision in self._list_decisions(_build_filter(agent)):
                 for row in agent.home[ApprovalStore].select(id=decision.id):
                     yield replace(row, sender=self.peer.name)
@@ -334,8 +334,8 @@ class SenderApprovals(ApprovalKind):
                     agent.home[TurnStore].set_review_due(is_due=True)
         store_decision(self.peer, approval)
 
-    def _list_requests(self, agent: LocalPeer) -> Iterator[Approval]:
-        return _list_sender_requests(self.peer, agent)
+    def _list_open(self, agent: LocalPeer) -> Iterator[Approval]:
+        return _list_sender_approvals(self.peer, agent)
 
     def _list_decisions(self, senders: SenderFilter) -> list[Decision]:
         return senders.list_decisions()
@@ -344,8 +344,8 @@ class SenderApprovals(ApprovalKind):
 class OutletApprovals(SenderApprovals):
     """The peer's agents that could leak their teammates' private data. Each decision lasts."""
 
-    def _list_requests(self, agent: LocalPeer) -> Iterator[Approval]:
-        return _list_outlet_requests(self.peer, agent)
+    def _list_open(self, agent: LocalPeer) -> Iterator[Approval]:
+        return _list_outlet_approvals(self.peer, agent)
 
     def _list_decisions(self, senders: SenderFilter) -> list[Decision]:
         return [*filter(None, [senders.outlet.find_decision()])]

@@ -174,11 +174,11 @@ class ProposalApprovals(ApprovalKind):
         Raises:
             UsageError: The file is not the one that was shown, or cannot be written.
         """
-        for agent, row, request in self._list_subjects():
-            if request.id != approval.id:
+        for agent, row, listed in self._list_subjects():
+            if listed.id != approval.id:
                 continue
             with agent.home.transaction():
-                _save(agent, row, approval.state, approval.reason, **request.details)
+                _save(agent, row, approval.state, approval.reason, **listed.details)
             with self.peer.home.transaction():
                 self.peer.home[ApprovalStore].delete(id=approval.id)
             update_proposals(agent)

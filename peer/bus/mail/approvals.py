@@ -126,8 +126,8 @@ class _DecidedError(NotFoundError):
 
 def _is_hosted_by(peer: LocalPeer, agent: str, host: str) -> bool:
     """Return whether an agent has neither left nor moved. A lost host cannot report that."""
-    is_there = get_authorization(peer).get_host(agent) == host
-    return is_there and not has_left(peer, peer.full_address(agent))
+    is_on_host = get_authorization(peer).get_host(agent) == host
+    return is_on_host and not has_left(peer, peer.full_address(agent))
 
 
 def build_decision(

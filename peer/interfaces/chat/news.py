@@ -76,7 +76,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
     ]
     for agent in filter(is_active_agent, agents.values()):
         items += _list_escalations(peer, agent)
-    requests = {request.id: request for request in _list_shared_approvals(peer)}
+    approvals = {approval.id: approval for approval in _list_shared_approvals(peer)}
     entries, open_mail = [], {}
     for item in items:
         if item.severity != "critical" or item.kind in _SKIPPED_KINDS:
@@ -88,7 +88,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
         elif item.kind == "admission" and item.subject in agents:
             entries.append(_describe_new_agent(peer, item))
         elif item.kind == "approval":
-            entries.append(_describe_approval(peer, item, requests.get(item.subject)))
+            entries.append(_describe_approval(peer, item, approvals.get(item.subject)))
         else:
             entries.append(_describe_item(peer, item))
     for hooks in list_hooks(ChatHooks):
@@ -154,20 +154,22 @@ def _list_shared_approvals(peer: LocalPeer) -> Iterator[Approval]:
             yield from kind.list_approvals()
 
 
-def _describe_approval(peer: LocalPeer, item: ActionItem, request: Approval | None) -> Notification:
+def _describe_approval(
+    peer: LocalPeer, item: ActionItem, approval: Approval | None
+) -> Notification:
     """Show all of an approval that any of the user's machines can decide (ASK-21)."""
     entry = build_item_notification(item)
     asker = peer.full_address(item.sender or peer.name)
     if asker != peer.address and is_own_machine(peer, asker):
         entry = entry._replace(senders=frozenset([asker]))
-    if request is None:
+    if approval is None:
         return entry
-    name = request.agent or request.subject.partition("/")[0]
+    name = approval.agent or approval.subject.partition("/")[0]
     return entry._replace(
-        key=f"approval:{request.id}:{request.at}",
-        text=f"! {describe_approval(request).text}\n→ {suggest_decision(request)}",
+        key=f"approval:{approval.id}:{approval.at}",
+        text=f"! {describe_approval(approval).text}\n→ {suggest_decision(approval)}",
         agent=name if get_authorization(peer).get_host(name) else "",
-        approval=request,
+        approval=approval,
     )
 
 

@@ -1,4 +1,4 @@
-"""Get the user's choices about an approval's fields: from options, an editor or questions."""
+"""Get the user's choices about an approval's fields, from an editor or from questions."""
 
 from __future__ import annotations
 

@@ -95,12 +95,12 @@ def render_notice(text: str, columns: int | None) -> list[str]:
 
 
 def render_approval(
-    request: Approval, code: str, columns: int | None, *, is_full: bool = False
+    approval: Approval, code: str, columns: int | None, *, is_full: bool = False
 ) -> list[str]:
     """Return an approval in a frame, with the commands that decide it.
 
     Args:
-        request: The open approval.
+        approval: The open approval.
         code: The argument of those commands, or "" to suggest `peer approve` instead.
         columns: The width of the terminal, or None.
         is_full: Whether the long values of a call are shown whole, instead of folded.
@@ -108,38 +108,38 @@ def render_approval(
     top, side, bottom = (click.style(mark, fg="yellow") for mark in ("┏━ ", "┃ ", "┗━"))
     margin = side + dim(MARGIN)
     width = (columns or DEFAULT_COLUMNS) - len(click.unstyle(margin))
-    lines = ["", top + bold("Your decision") + dim(f" on {format_id(request)}")]
-    lines += render_text(sanitize_line(request.summary), columns, side)
+    lines = ["", top + bold("Your decision") + dim(f" on {format_id(approval)}")]
+    lines += render_text(sanitize_line(approval.summary), columns, side)
     is_folded = False
-    if request.fields:
-        rows, is_folded = format_call_rows(request, width, is_full=is_full)
+    if approval.fields:
+        rows, is_folded = format_call_rows(approval, width, is_full=is_full)
         lines += [margin + row for row in rows]
     else:
-        lines += render_text(request.text.rstrip("\n"), columns, margin)
-    context, is_context_folded = list_context(request, width, is_full=is_full)
+        lines += render_text(approval.text.rstrip("\n"), columns, margin)
+    context, is_context_folded = list_context(approval, width, is_full=is_full)
     for heading, rows in context:
         lines += [*render_text(heading, columns, side), *(margin + row for row in rows)]
-    notes = [*request.notes, request.obstacle]
+    notes = [*approval.notes, approval.obstacle]
     if is_folded or is_context_folded:
-        command = "/approve without a code" if code else f"`peer approve {request.id} --show`"
+        command = "/approve without a code" if code else f"`peer approve {approval.id} --show`"
         notes.append(complete_hints(f"part of it is not shown; {command} shows all"))
     for note in filter(None, notes):
         lines += render_text(sanitize_line(note), columns, side)
-    for choice in _list_choices(request, code):
+    for choice in _list_choices(approval, code):
         lines += render_text(choice, columns, side)
     return [*lines, bottom]
 
 
-def _list_choices(request: Approval, code: str) -> Iterator[str]:
+def _list_choices(approval: Approval, code: str) -> Iterator[str]:
     yield ""
     if not code:
-        yield complete_hints(f"run `peer approve {request.id}`, or add --deny")
+        yield complete_hints(f"run `peer approve {approval.id}`, or add --deny")
         return
-    if not request.obstacle:
+    if not approval.obstacle:
         yield f"/approve {code}        approve exactly this"
-        if request.is_correctable:
+        if approval.is_correctable:
             yield f'/approve {code} FIELD="VALUE"...  approve it with corrections'
-        if scope := request.details.get("lasting"):
-            values = ", with exactly these values" if request.fields else ""
+        if scope := approval.details.get("lasting"):
+            values = ", with exactly these values" if approval.fields else ""
             yield f"/always {code}         approve {sanitize_line(scope)}{values}"
     yield f"/deny {code} [REASON]  deny it"

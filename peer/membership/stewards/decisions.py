@@ -15,14 +15,14 @@ APPROVAL_TTL_DAYS = 7
 
 
 def sign_decision(
-    signing: SigningSession, peer: LocalPeer, request: Approval, *, approve: bool, reason: str = ""
+    signing: SigningSession, peer: LocalPeer, approval: Approval, *, approve: bool, reason: str = ""
 ) -> bool:
     """Sign and publish an approval or a denial. An identical earlier one is only republished.
 
     Args:
         signing: The steward's session.
         peer: The steward's mailbox.
-        request: The result of `find_approval`.
+        approval: The result of `find_approval`.
         approve: True to approve, False to deny.
         reason: An explanation for the requester.
 
@@ -35,11 +35,11 @@ def sign_decision(
         SomaError: The approval is invalid, was withdrawn, or was denied, which is final.
     """
     require_user(peer.caller, "decide an approval")
-    if approve and request.obstacle:
-        raise UsageError(request.obstacle)
-    check_signable(request)
-    scope = request.details.get("scope") or peer.full_address(request.sender)
-    verdicts = _list_verdicts(signing, request.digest, scope)
+    if approve and approval.obstacle:
+        raise UsageError(approval.obstacle)
+    check_signable(approval)
+    scope = approval.details.get("scope") or peer.full_address(approval.sender)
+    verdicts = _list_verdicts(signing, approval.digest, scope)
     if approve and "deny" in verdicts:
         raise SomaError(
             "this approval was denied, and a denial is final; its author must ask again"
@@ -53,7 +53,7 @@ def sign_decision(
             network=signing.identity.network,
             decision="approve" if approve else "deny",
             scope=scope,
-            subject=request.digest,
+            subject=approval.digest,
             salt=canonical.encode_base32(signing.entropy.random_bytes(16)),
             at=now,
             until=now + APPROVAL_TTL_DAYS * DAY_MS if approve else None,
@@ -62,17 +62,17 @@ def sign_decision(
     )
     with peer.home.transaction():
         peer.home.documents.save(document, now)
-        if request.message_id:
-            peer.home.messages.mark_read([peer.home.messages.get(request.message_id).row_id], now)
+        if approval.message_id:
+            peer.home.messages.mark_read([peer.home.messages.get(approval.message_id).row_id], now)
     decrypt_with_own_keys(peer)
     return True
 
 
-def check_signable(request: Approval) -> None:
+def check_signable(approval: Approval) -> None:
     """Raise `SomaError` if an approval is invalid or has ended without a decision."""
-    if request.state in ("withdrawn", "forbidden", "invalid"):
+    if approval.state in ("withdrawn", "forbidden", "invalid"):
         raise SomaError(
-            f"this approval is {request.state}, so a decision would have no effect; list the open "
+            f"this approval is {approval.state}, so a decision would have no effect; list the open "
             "ones with `peer approve`"
         )
 

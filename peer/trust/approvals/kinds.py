@@ -156,7 +156,7 @@ def build_approval(
         text: The content to show. Its first line also appears in the status and in notifications.
         content: Any JSON values besides `text` whose change needs a new decision.
         details: JSON values to store with the decision. `lasting` offers an approval for good,
-            and says what that covers, such as "every POST /refunds to shop".
+            and says what that covers, such as "such calls, 10 times a day".
         agent: The name of the agent that waits, whose chat and page then show the approval.
     """
     if kind not in _CORE_KINDS:

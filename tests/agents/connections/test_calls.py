@@ -660,8 +660,8 @@ def test_owner_is_warned_if_an_approved_call_has_to_wait(
     if is_paused:
         pause_agent(shop.team["clerk"])
     kind = CallApprovals(shop.team[OWNER])
-    [request] = kind.list_approvals()
-    decision = replace(request, state="approved" if approve else "denied")
+    [approval] = kind.list_approvals()
+    decision = replace(approval, state="approved" if approve else "denied")
     kind.decide(decision)
     assert bool(kind.warnings) == (approve and is_paused)
     with pytest.raises(UsageError):

@@ -61,7 +61,7 @@ def begin_request(till: Till, delay_ms: int = 0) -> None:
     till.attempt = Attempt(homes.list_turns(till.agent)[-1].id)
 
 
-def test_unknown_call_counts_for_24_hours_and_a_refused_one_does_not(till: Till) -> None:
+def test_unknown_call_counts_for_24_hours_and_a_refused_call_does_not(till: Till) -> None:
     """CALL-33."""
     till.define(LIMITED)
     till.outcomes = [Reply("later", True, 429), Reply("ok", status=200), NoReplyError("it closed")]
@@ -190,7 +190,7 @@ def send_approved(shop: Shop) -> None:
 
 
 @pytest.mark.costly
-def test_rule_holds_what_exceeds_it_also_after_an_edit(shop: Shop) -> None:
+def test_call_beyond_a_rule_is_held_also_after_an_edit(shop: Shop) -> None:
     """CALL-32, CALL-33."""
     define(shop, RULE)
     approvals = ask(shop, 900, 1001, 700, 600)

@@ -46,8 +46,8 @@ def test_final_copy_cannot_approve_a_call(shop: Shop) -> None:
     """HOSTED-14."""
     hold_call(shop)
     shop.server("agent", "pause", "books")
-    [request] = shop.server("approve", "--json").json
-    shop.server("approve", request["id"])
+    [approval] = shop.server("approve", "--json").json
+    shop.server("approve", approval["id"])
     assert shop.move(living=shop.server)["copy"]["is_final"]
     with shop.laptop.open("books") as agent:
         assert [call.state for call in homes.list_open_calls(agent)] == ["held"]

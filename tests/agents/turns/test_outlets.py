@@ -76,11 +76,11 @@ class Shop:
 
     def decide(self, *, approve: bool = True) -> str:
         """Decide the only open approval, and return its id."""
-        [request] = list_pending(self.team[OWNER])
-        assert (request.kind, request.agent) == ("outlet", "scout")
-        decide(self.team[OWNER], request, approve=approve)
+        [approval] = list_pending(self.team[OWNER])
+        assert (approval.kind, approval.agent) == ("outlet", "scout")
+        decide(self.team[OWNER], approval, approve=approve)
         self.team.run(2)
-        return request.id
+        return approval.id
 
 
 @pytest.fixture
@@ -278,11 +278,11 @@ def test_denial_ends_the_wait_for_an_answer_and_can_be_reversed(shop: Shop) -> N
 def test_agent_with_an_outlet_and_a_repository_needs_both_approvals(shop: Shop) -> None:
     shop.team.configure("scout", **SANDBOXED, reads_web=True, repositories=("/shop",))
     shop.run("clerk", send_note)
-    requests = list_pending(shop.team[OWNER])
-    assert sorted(request.kind for request in requests) == ["outlet", "sender"]
-    for request in requests:
+    approvals = list_pending(shop.team[OWNER])
+    assert sorted(approval.kind for approval in approvals) == ["outlet", "sender"]
+    for approval in approvals:
         assert not shop.has_leaked()
-        decide(shop.team[OWNER], request, approve=True)
+        decide(shop.team[OWNER], approval, approve=True)
     assert shop.has_leaked()
 
 

@@ -32,11 +32,11 @@ def decide(office: Office, state: Any, reason: str = "", **details: Any) -> None
     reader = build_filter(office).find_agent("reader")
     assert reader is not None
     scope = {**build_filter(office).describe_scope(reader), **details}
-    request = build_approval(
+    approval = build_approval(
         office.agent, SENDER_KIND, "clerk/reader", "Accept?", "", details=scope
     )
     with office.agent.home.transaction():
-        store_decision(office.agent, replace(request, state=state, reason=reason))
+        store_decision(office.agent, replace(approval, state=state, reason=reason))
 
 
 @pytest.mark.parametrize(

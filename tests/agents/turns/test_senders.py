@@ -69,10 +69,10 @@ def test_message_waits_for_one_approval_and_is_then_delivered(make_team, action:
     team.api().send("ops", "What about valves?")
     team.run(2)
     assert not has_read(team)
-    [request] = list_pending(team[OWNER])
-    assert (request.text, request.subject) == (CANARY, "ops/reader")
+    [approval] = list_pending(team[OWNER])
+    assert (approval.text, approval.subject) == (CANARY, "ops/reader")
     assert not is_tick_needed(team["ops"])
-    decide(team[OWNER], request, approve=True)
+    decide(team[OWNER], approval, approve=True)
     assert is_tick_needed(team["ops"])
     team.api().send("ops", "Anything else?")
     team.run(3)
@@ -83,10 +83,10 @@ def test_message_waits_for_one_approval_and_is_then_delivered(make_team, action:
 def test_approval_lasts_until_it_is_revoked(make_team) -> None:
     team = start(make_team, send_note)
     go(team)
-    [request] = list_pending(team[OWNER])
-    decide(team[OWNER], request, approve=True)
+    [approval] = list_pending(team[OWNER])
+    decide(team[OWNER], approval, approve=True)
     go(team)
-    decide(team[OWNER], find_approval(team[OWNER], request.id), approve=False)
+    decide(team[OWNER], find_approval(team[OWNER], approval.id), approve=False)
     go(team)
     assert sum(texts.count(CANARY) for texts in team.list_texts("ops")) == 3
     assert [each.state for each in list_approvals(team[OWNER])] == ["denied"]
@@ -229,13 +229,13 @@ def test_each_sender_has_one_request_with_its_first_message_for_each_recipient(m
         team.configure(sender, **SANDBOXED)
         team.api(sender).send("ops,pay", [f"{sender} 1", f"{sender} 2"])
     team.run()
-    requests = {request.subject: request for request in list_pending(team[OWNER])}
-    assert sorted(request.text for request in requests.values()) == sorted(
+    approvals = {approval.subject: approval for approval in list_pending(team[OWNER])}
+    assert sorted(approval.text for approval in approvals.values()) == sorted(
         ["ada 1", "ben 1", "cat 1"] * 2
     )
     for subject in ("ops/ada", "pay/ben"):
-        decide(team[OWNER], requests.pop(subject), approve=True)
-    assert {request.subject for request in list_pending(team[OWNER])} == {*requests}
+        decide(team[OWNER], approvals.pop(subject), approve=True)
+    assert {approval.subject for approval in list_pending(team[OWNER])} == {*approvals}
     listed = SenderApprovals(team[OWNER]).list_approvals()
     assert [each.subject for each in listed if each.state == "approved"] == ["ops/ada", "pay/ben"]
     team.run()

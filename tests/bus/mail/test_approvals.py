@@ -1,4 +1,4 @@
-"""The user decides a request of `core` on their machines `scout` and `smith`."""
+"""The user decides an approval of `core` on their machines `scout` and `smith`."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
 
 
 def share(network: Network, text: str = "order 1042") -> Approval:
-    request = ask_for_refund(network.peers["core"], text)
+    approval = ask_for_refund(network.peers["core"], text)
     network.run_rounds(2)
-    return request
+    return approval
 
 
-def decide_on(network: Network, name: str, request: Approval, **options) -> Approval:
+def decide_on(network: Network, name: str, approval: Approval, **options) -> Approval:
     peer = network.peers[name]
-    return decide(peer, find_approval(peer, request.id), **{"approve": True} | options)
+    return decide(peer, find_approval(peer, approval.id), **{"approve": True} | options)
 
 
 def list_outcomes() -> list[tuple[str, bool, str]]:
@@ -60,17 +60,17 @@ def test_request_is_decided_on_another_machine_and_its_copies_disappear(
     network: Network, options, outcome
 ) -> None:
     """ASK-21, ASK-22, FORMAT-20, FORMAT-245."""
-    request = share(network)
+    approval = share(network)
     [item] = list_action_items(network.peers["smith"], offline=True)
-    assert (item.subject, item.needs_user) == (request.id, True)
+    assert (item.subject, item.needs_user) == (approval.id, True)
     assert [(each.agent, each.text) for each in list_pending(network.peers["scout"])] == [
         ("books", "order 1042")
     ]
     assert list_approvals(network.peers["warden"]) == []
-    assert decide_on(network, "scout", request, **options).state == "decided"
+    assert decide_on(network, "scout", approval, **options).state == "decided"
     assert list_pending(network.peers["scout"]) == []
     with pytest.raises(UsageError):
-        decide_on(network, "scout", request, approve=False)
+        decide_on(network, "scout", approval, approve=False)
     network.run_rounds(2)
     assert list_outcomes() == [outcome]
     assert list_approvals(network.peers["scout"]) == list_approvals(network.peers["smith"]) == []
@@ -79,10 +79,10 @@ def test_request_is_decided_on_another_machine_and_its_copies_disappear(
 
 def test_first_decision_wins_and_the_other_machine_is_told(network: Network) -> None:
     """ASK-22."""
-    request = share(network)
-    decide_on(network, "scout", request)
+    approval = share(network)
+    decide_on(network, "scout", approval)
     network.tick("core")
-    decide_on(network, "smith", request, approve=False)
+    decide_on(network, "smith", approval, approve=False)
     network.run_rounds(2)
     assert list_outcomes() == [("approved", False, "")]
     assert [message.kind for message in network.messages("smith")] == ["note"]
@@ -102,8 +102,10 @@ def test_only_the_users_decision_on_exactly_that_request_counts_and_only_once(
     network: Network, author: str, caller: Caller, changes, is_applied: bool
 ) -> None:
     """ASK-22."""
-    request = share(network)
-    body = UserDecision(id=request.id, digest=request.digest, asked_at=request.at, is_approved=True)
+    approval = share(network)
+    body = UserDecision(
+        id=approval.id, digest=approval.digest, asked_at=approval.at, is_approved=True
+    )
     sender = replace(network.peers[author], caller=caller)
     send_items(sender, ["core"], [replace(body, **changes)] * 2)
     network.run_rounds(2)
@@ -111,11 +113,11 @@ def test_only_the_users_decision_on_exactly_that_request_counts_and_only_once(
 
 
 def test_agent_neither_reads_nor_decides_a_copy(network: Network) -> None:
-    request = share(network)
+    approval = share(network)
     session = replace(network.peers["scout"], caller=Caller(program="claude"))
     assert "1042" not in repr([list_approvals(session), list_action_items(session, offline=True)])
     with pytest.raises(HumanNeededError):
-        decide(session, find_approval(session, request.id), approve=True)
+        decide(session, find_approval(session, approval.id), approve=True)
 
 
 def test_copies_follow_the_requests_and_the_users_machines(network: Network) -> None:
@@ -131,10 +133,10 @@ def test_copies_follow_the_requests_and_the_users_machines(network: Network) -> 
 
 def test_request_that_is_too_long_to_send_can_only_be_denied_elsewhere(network: Network) -> None:
     """ASK-21."""
-    request = share(network, "ü" * 30_000)
+    approval = share(network, "ü" * 30_000)
     with pytest.raises(UsageError):
-        decide_on(network, "scout", request)
-    decide_on(network, "scout", request, approve=False)
+        decide_on(network, "scout", approval)
+    decide_on(network, "scout", approval, approve=False)
     network.tick("core")
     assert list_outcomes() == [("denied", False, "")]
 

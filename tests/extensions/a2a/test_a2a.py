@@ -205,8 +205,8 @@ def test_task_from_outside_a_squad_waits_for_a_steward(
     task = client.send("Paint it.", TASKS, waits=True)
     assert get_state(task) == "AUTH_REQUIRED"
     cli("tick", "--as", "kay")
-    [request] = cli("approve", "--as", "kay", "--json").json
-    cli("approve", request["id"], "--as", "kay", *["--deny"] * (decision == "deny"))
+    [approval] = cli("approve", "--as", "kay", "--json").json
+    cli("approve", approval["id"], "--as", "kay", *["--deny"] * (decision == "deny"))
     client.call("GetTask", id=task["id"])
     if decision == "approve":
         run_agent(cli, lambda peer, task: AttemptOutcome(result="painted"))

@@ -38,18 +38,18 @@ def test_sandboxed_agent_reaches_a_command_after_an_approval_on_another_machine(
     assert server.take_turn("ops") == []
     server("tick")
     laptop("tick")
-    [request] = laptop("approve", "--json").json
+    [approval] = laptop("approve", "--json").json
     screen = laptop("approve").stdout
     assert all(part in screen for part in ("reader", "ops", "step 0", "step 29"))
     assert "\x1b[2J" not in screen
-    assert request["id"] in laptop("status", "attention").stdout
-    laptop("approve", request["id"], "--always", code=2)
-    assert laptop("approve", request["id"], "--json").json["state"] == "decided"
+    assert approval["id"] in laptop("status", "attention").stdout
+    laptop("approve", approval["id"], "--always", code=2)
+    assert laptop("approve", approval["id"], "--json").json["state"] == "decided"
     assert server.take_turn("ops") == [text]
     laptop("tick")
     assert laptop("approve", "--all", "--json").json == []
-    assert request["id"] in str(server("agent", "show", "ops", "--json").json["grants"])
-    assert server("approve", request["id"], "--deny", "--json").json["state"] == "denied"
+    assert approval["id"] in str(server("agent", "show", "ops", "--json").json["grants"])
+    assert server("approve", approval["id"], "--deny", "--json").json["state"] == "denied"
     assert "reader" in str(server("agent", "show", "ops", "--json").json["omissions"])
     (server.base / "ops" / "agent.toml").write_text('run = "cat"\naccept_from = ["reader"]\n')
     added = server("agent", "add", "ops", "--yes")

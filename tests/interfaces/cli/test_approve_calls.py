@@ -99,7 +99,7 @@ def test_corrected_call_becomes_a_rule_that_is_listed_and_revoked(laptop: Machin
 
 @pytest.mark.posix
 @pytest.mark.integration
-def test_edit_survives_a_mistake_and_changes_only_what_was_edited(laptop: Machine) -> None:
+def test_edit_survives_a_mistake_and_changes_only_the_edited_fields(laptop: Machine) -> None:
     id = hold_call(laptop, {"text": LETTER, "amount": 5_000, "other": LETTER, "": None})
 
     def edit(script: str, code: int = 0) -> None:

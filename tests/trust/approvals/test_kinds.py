@@ -115,9 +115,9 @@ def test_denial_revokes_an_approval_and_ends_the_request(
     network: networks.Network, deploys: ModuleType
 ) -> None:
     core = network.peers["core"]
-    [request] = list_approvals(core)
-    decide(core, request, approve=True)
-    decide(core, find_approval(core, request.id), approve=False, reason="too late")
+    [approval] = list_approvals(core)
+    decide(core, approval, approve=True)
+    decide(core, find_approval(core, approval.id), approve=False, reason="too late")
     assert not deploys.may_deploy(core)
     assert list_action_items(core, offline=True) == []
     assert [(each.state, each.reason) for each in list_approvals(core)] == [("denied", "too late")]
@@ -144,12 +144,12 @@ def test_agent_neither_reads_nor_decides_a_request(
     """ASK-20."""
     core = network.peers["core"]
     assert not deploys.may_deploy(core)
-    [request] = list_approvals(core)
+    [approval] = list_approvals(core)
     core.caller = Caller(program="claude")
     assert "upload" not in repr([list_approvals(core), list_action_items(core, offline=True)])
     for approve in (True, False):
         with pytest.raises(HumanNeededError):
-            decide(core, request, approve=approve)
+            decide(core, approval, approve=approve)
     assert not deploys.may_deploy(core)
 
 
@@ -159,16 +159,16 @@ def test_commands_list_and_decide_the_added_kind(tmp_path: Path) -> None:
     script = install_extension(tmp_path / "site")
     cli.env |= {"PYTHONPATH": str(tmp_path / "site"), "PEER_NAME": "core"}
     cli("tick")
-    [request] = cli("approve", "--json").json
+    [approval] = cli("approve", "--json").json
     for screen in (cli("approve").stdout, cli("status", "attention").stdout):
         assert "upload shop" in screen
-        assert f"peer approve {request['id']}" in screen
+        assert f"peer approve {approval['id']}" in screen
         assert "steward" not in screen
-    cli("approve", request["id"], env={"GEMINI_CLI": "1"}, code=6)
-    assert cli("approve", request["id"], "--json").json["state"] == "approved"
+    cli("approve", approval["id"], env={"GEMINI_CLI": "1"}, code=6)
+    assert cli("approve", approval["id"], "--json").json["state"] == "approved"
     assert cli("approve", "--json").json == []
     script.write_text("erase shop")
-    cli("approve", request["id"], code=2)
+    cli("approve", approval["id"], code=2)
     [changed] = cli("approve", "--json").json
     assert cli("approve", changed["id"], "--deny", "--json").json["state"] == "denied"
     assert [row["state"] for row in cli("approve", "--all", "--json").json] == ["denied"]
@@ -181,10 +181,10 @@ def test_dashboard_approves_only_the_content_that_it_showed(
     web = WebClient(make_network(tmp_path), "core").log_in()
     with web.site.open_peer() as peer:
         assert not deploys.may_deploy(peer.local)
-        [request] = list_pending(peer.local)
+        [approval] = list_pending(peer.local)
     page = web.get("/")
     assert "upload shop" in page
-    path = f"/approvals/{request.id}/approve"
+    path = f"/approvals/{approval.id}/approve"
     deploys.SCRIPT.write_text("erase shop")
     web.post(path, 404, form=web.find_form_id(page, path))
     deploys.SCRIPT.write_text("upload shop")

@@ -54,8 +54,8 @@ def get_mailbox(network: Network) -> LocalPeer:
 
 def get_request(network: Network) -> Approval:
     """Return core's only approval request."""
-    (request,) = homes.list_approvals(network.peers["core"])
-    return request
+    (approval,) = homes.list_approvals(network.peers["core"])
+    return approval
 
 
 def sign_verdict(network: Network, item_id: str, *, yes: bool = True, reason: str = "") -> bool:

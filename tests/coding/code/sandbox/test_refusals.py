@@ -78,9 +78,9 @@ def wait_for_task(account: PeerCli, task_id: str, state: str = "") -> Json:
             return task
         account("tick", "--all", env={"PEER_NAME": ""})
         if task["awaiting_approval"]:
-            for request in account("approve", "--json", env={"PEER_NAME": ""}).json:
-                if request["decider"] == "steward":
-                    account("approve", request["id"], env={"PEER_NAME": ""})
+            for approval in account("approve", "--json", env={"PEER_NAME": ""}).json:
+                if approval["decider"] == "steward":
+                    account("approve", approval["id"], env={"PEER_NAME": ""})
         return task
 
     return wait_for_workers(account, show_and_approve, is_ready)
@@ -117,8 +117,8 @@ def append_suggested_lines(shop: Path, hints: list[str]) -> None:
 
 
 def approve_item(account: PeerCli) -> None:
-    [request] = account("approve", "--json").json
-    account("approve", request["id"])
+    [approval] = account("approve", "--json").json
+    account("approve", approval["id"])
 
 
 def test_host_of_a_silent_setup_is_named_in_every_view(online: PeerCli) -> None:
