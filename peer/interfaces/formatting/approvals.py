@@ -31,7 +31,9 @@ def format_call_rows(approval: Approval, columns: int, *, is_full: bool) -> tupl
     """
     wrap = partial(wrap_line, columns=columns - len(VALUE_MARGIN))
     first_row, *other_rows = [row for line in escape_text(approval.text) for row in wrap(line)]
-    target = [first_row, *(VALUE_MARGIN + row for row in other_rows)]
+    # Before a rule's number, the margin would read as "greater than".
+    margin = VALUE_MARGIN if approval.fields else ""
+    target = [first_row, *(margin + row for row in other_rows)]
     shown_target = target if is_full else fold_rows(target, MAX_TARGET_ROWS)
     rows, is_folded = format_fields(approval.fields, wrap, None if is_full else MAX_VALUE_ROWS)
     return [*shown_target, *rows], is_folded or shown_target != target

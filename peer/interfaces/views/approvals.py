@@ -9,7 +9,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.membership.stewards.verify import describe_decision_signers
 from peer.trust.approvals.decisions import list_approvals, list_pending
-from peer.trust.approvals.kinds import REMOTE_KIND, format_id, suggest_decision
+from peer.trust.approvals.kinds import format_id, suggest_decision
 from peer.trust.approvals.store import Approval
 from soma_protocol.records import replace
 
@@ -49,9 +49,7 @@ def list_approval_items(peer: LocalPeer) -> Iterator[ActionItem]:
 
 
 def describe_next_step(decided: Approval) -> str:
-    """Return where the outcome of a call that was just approved will appear, or ""."""
-    kind = decided.details.get("kind") if decided.kind == REMOTE_KIND else decided.kind
-    is_approved = decided.state == "approved" or decided.details.get("decision") == "approval"
-    if not (kind == "call" and is_approved and decided.request):
+    """Return where the outcome of a call that was just approved on its host will appear, or ""."""
+    if not (decided.kind == "call" and decided.state == "approved" and decided.request):
         return ""
     return f"the call has no outcome yet; follow it with `peer request show {decided.request[:8]}`"
