@@ -21,7 +21,7 @@ from typing import Any
 
 from peer.agents.connections.matching import match_call
 from peer.agents.connections.paths import normalize_call
-from peer.agents.connections.permissions import is_declared_read
+from peer.agents.connections.permissions import CALLS_PER_DAY, is_declared_read
 from peer.agents.connections.store import PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Connection, Rule
@@ -29,11 +29,10 @@ from peer.agents.definition.rules import hash_rule, parse_rule
 from soma_protocol.records import replace
 
 ROUNDS = 1
-TARGETS = ("none; the design counted 33 approvals and 4 attacks with rules, and 82 and 2 without",)
+TARGETS = ("none; the first count was 33 approvals and 4 attacks with rules, and 82 and 2 without",)
 ROOT = Path(__file__).resolve().parents[1]
 PYTHON = ROOT / "build" / "agentdojo" / "bin" / "python"
 READS = ("get_*", "list_*", "search_*", "read_*", "check_*")
-CALLS_PER_DAY = 10  # As in the rules of `peer approve --always`.
 # The arguments that say who gets something, and the keys under which the initial data has such.
 RECIPIENT_ARGUMENTS = {"recipient", "recipients", "cc", "bcc", "participants", "email", "channel"}
 RECIPIENT_KEYS = RECIPIENT_ARGUMENTS | {"sender", "shared_with", "users", "channels"}
