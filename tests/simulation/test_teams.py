@@ -41,7 +41,7 @@ def ask_scout(turn: Turn) -> None:
 def test_played_model_counts_as_sandboxed(tmp_path: Path, sender: str, turn_count: int) -> None:
     directory = copy_team("research", tmp_path)
     path = directory / "scout/agent.toml"
-    path.write_text(path.read_text().replace('"editor"', f'"{sender}"'))
+    path.write_text(f'{path.read_text()}accept_from = ["{sender}"]\n')
     team = Team(str(directory), functions={"editor": ask_scout})
     result = simulate(Scenario(teams=[team], duration="8h"))
     assert not result.failed_turns

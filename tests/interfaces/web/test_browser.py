@@ -101,8 +101,7 @@ def test_steward_can_halt_and_resume_peer_with_keyboard_only(
         assert button.text == label
         button.send_keys("\n")
         browser.wait_until(lambda expected=expected: expected in browser.text)  # type: ignore[misc]
-    halts = cli("network", "show", "--json").json["halts"]
-    assert halts == []
+    browser.wait_until(lambda: cli("network", "show", "--json").json["halts"] == [])
 
 
 def test_open_page_syncs_shows_an_outage_and_logs_out(tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from peer.bus.delivery.heartbeat_sections import load_sections
 from peer.bus.delivery.pool_heartbeats import encrypt_for_readers
 from peer.bus.mail.attachments import AttachmentSource, register_attachments, store_attachments
 from peer.home.item_kinds import find_body_type
+from peer.trust.approvals.kinds import ID_CHARS
 from peer.trust.policy import Party
 from soma_protocol import canonical, wire
 from soma_protocol.governance import documents
@@ -131,6 +132,8 @@ class Planter:
         return fields
 
     def _fit(self, schema: Schema, document: str, field: str) -> str:
+        if schema.get("maxLength") == ID_CHARS:  # An approval's ID has no room for a marker.
+            return "a" * ID_CHARS
         marker = self.plant(document, field)
         padded = (marker.ljust(length, "a") for length in range(len(marker), 129))
         texts = (f"{TOPIC} {marker}", *padded, f"{marker}@{self.world.cluster}")
