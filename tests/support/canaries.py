@@ -13,6 +13,7 @@ from typing import Any
 Schema = dict[str, Any]
 
 _CANARY_CHARS = 12
+_SHORT_ID_CHARS = 8
 _LETTERS = str.maketrans("0189", "abcd")  # The result is valid in hexadecimal, base32 and base64.
 _BASE64_RUN = re.compile(rb"[A-Za-z0-9_+/-]{24,}")
 
@@ -58,7 +59,9 @@ class Canaries:
         if re.search(pattern, "Two words"):
             self.free_text.add(field)
         canary = self.plant(field)
-        padded = (canary.ljust(length, "a") for length in range(_CANARY_CHARS, 129))
+        if re.search(pattern, canary[:_SHORT_ID_CHARS]) and not re.search(pattern, canary):
+            canary = self.values[field] = canary[:_SHORT_ID_CHARS]
+        padded = (canary.ljust(length, "a") for length in range(len(canary), 129))
         return next(text for text in (*padded, f"{canary}@lab") if re.search(pattern, text))
 
     def search(self, files: Iterable[bytes]) -> set[str]:

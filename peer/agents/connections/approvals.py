@@ -349,6 +349,7 @@ def _describe_unused_approval(host: LocalPeer, agent: LocalPeer, call: StoredCal
         next(_build_approvals(host, agent, [call])),
         state="approved",
         summary=f"{agent.name} may repeat this call to {call.connection} once, until {until} UTC",
+        notes=("you approved it, but the service could not be reached or turned it away",),
         details={},
         is_correctable=False,
     )

@@ -246,7 +246,7 @@ def _format_toml(value: Any) -> str:
 
 
 def describe_rule(rule: str | Rule) -> str:
-    """Return a rule as a noun phrase, such as `POST /notes, 5 times a day, with any fields`."""
+    """Return a rule as a noun phrase, such as `POST /notes, without any limit`."""
     if isinstance(rule, str):
         return f"{rule}, without any limit"
     count = f"up to {format_count(rule.per_day, 'time')} a day"
@@ -254,16 +254,18 @@ def describe_rule(rule: str | Rule) -> str:
     if rule.fields is None:
         return f"{start}, with any values"
     phrases = [_describe_field(condition, rule.per_day) for condition in rule.fields]
-    return f"{start}, with {'; '.join([*phrases, 'and no other field' if phrases else 'no field'])}"
+    if not phrases:
+        return f"{start}, with no field"
+    return f"{start}, if {'; '.join(phrases)}; and it has no other field"
 
 
 def _describe_field(condition: Condition, per_day: int) -> str:
-    name = _format_toml(truncate(condition.name, _VALUE_CHARS))[1:-1]
+    name = f"`{_format_toml(truncate(condition.name, _VALUE_CHARS))[1:-1]}`"
     if condition.allows_any_value:
-        return f"any {name} or none"
+        return f"{name} is anything or left out"
     if condition.equals in ("", ()) and condition.is_optional:
-        return f"{name} empty or left out"
-    phrase = f"{name} {describe_condition(condition)}"
+        return f"{name} is empty or left out"
+    phrase = f"{name} is {describe_condition(condition)}"
     totals = [Decimal(condition.sum_per_day)] if condition.sum_per_day else []
     if condition.max and per_day:
         totals.append(EXACT.multiply(Decimal(condition.max), per_day))
@@ -271,7 +273,7 @@ def _describe_field(condition: Condition, per_day: int) -> str:
         phrase += f" (in total at most {min(totals):f} a day)"
     if condition.source == "query":
         phrase += " in the query"
-    return f"{phrase}, or left out" if condition.is_optional else phrase
+    return f"{phrase} or left out" if condition.is_optional else phrase
 
 
 def describe_condition(condition: Condition) -> str:

@@ -164,7 +164,7 @@ def define(shop: Shop, rules: str, code: int = 0) -> Any:
 
 
 def refund(turn: Turn) -> str:
-    """Make the refunds that the request lists, whatever becomes of them."""
+    """Make the refunds that the request lists, and ignore those that are held or fail."""
     replies = []
     for fields in json.loads((turn.open_questions or turn.messages)[0].text):
         with suppress(CallPendingError, CallError):

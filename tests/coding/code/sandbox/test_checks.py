@@ -118,7 +118,7 @@ def test_approval_covers_one_origin_and_no_larger_request(
         with pytest.raises(HumanNeededError):
             store_decision(peer, approval)
     with pytest.raises(UsageError):
-        find_approval(peer, request.id[:8])
+        find_approval(peer, request.id[:-1])
     store_decision(peer, approval)
     assert not is_blocked()
     assert not is_blocked(hosts=())
