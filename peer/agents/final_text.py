@@ -65,6 +65,11 @@ class Reader(NamedTuple):
     thread: str | None = None
 
     @property
+    def recipient(self) -> str:
+        """The invited person for whom its message was signed, or else its address."""
+        return self.request.sender if self.request else self.address
+
+    @property
     def question(self) -> StoredMessage | None:
         """Its message if that is a question, or else None."""
         return self.request if self.request and self.request.kind == "question" else None
@@ -75,11 +80,11 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
     messages = list(filter(None, (causes.find_cause_message(peer, cause) for cause in requests)))
     for message in messages:
         if message.kind == "question" and (head := load_readable_head(message)):
-            return Reader(message.author, message, head.is_by_user)
+            return Reader(message.author, message, head.is_by_user or bool(head.from_person))
     for cause in requests:
         if cause.reports_to_owner:
             owner, first = find_owner(peer), find_message(peer, cause.request_id)
-            thread = first.thread if first and first.author == owner else None
+            thread = first.thread if first and first.sender == owner else None
             return Reader(owner, routine=cause.routine, thread=thread)
     for message in reversed(messages):
         head = load_readable_head(message)
@@ -117,7 +122,7 @@ def send_final_text(
         commit()
 
     if reader is not None:
-        report = prepare_report(peer, turn.request_id, reader.address)
+        report = prepare_report(peer, turn.request_id, reader.recipient)
         body, is_automatic = _choose_body(peer, turn, reader, text, report, is_waiting=is_waiting)
         if body is not None:
             send = partial(_send, is_automatic=is_automatic, is_progress=is_waiting)
@@ -260,7 +265,7 @@ def _was_sent(
         for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)
             head = load_readable_head(message) if message else None
-            if not (message and head and message.audience == reader.address):
+            if not (message and head and message.recipient == reader.recipient):
                 continue
             is_related = entry.last_turn_id == turn.id or head.re in (None, request_id)
             is_counted = is_related and (is_progress or not head.is_progress)
@@ -316,7 +321,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         journal.add_entry(turn.id, NOTICE, digest=digest, result=" ".join(ids))
 
     try:
-        report = prepare_report(peer, request.request_id, reader.address)
+        report = prepare_report(peer, request.request_id, reader.recipient)
         _send(peer, reader, notice, report, record_notice, is_automatic=True)
     except HomeError:
         raise

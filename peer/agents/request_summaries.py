@@ -365,7 +365,7 @@ def _describe_awaited(agent: LocalPeer, awaited: Sequence[Cause]) -> Iterator[tu
     for cause in awaited:
         subject, since = str(cause.subject), format_time(cause.added_at)
         message = messages.get(subject)
-        name = agent.short_name(message.audience) if message and message.is_local else ""
+        name = agent.short_name(message.recipient) if message and message.is_local else ""
         if cause.kind == CALL and (call := calls.get(subject.partition("/")[0])):
             if call.state in ("held", "unknown"):
                 text = f"the approval of a call to {call.connection}"

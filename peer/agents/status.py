@@ -13,6 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 
 from peer.agents.connections.login_store import list_missing_logins
+from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, list_risks
@@ -437,6 +438,8 @@ def read_turn_messages(agent: LocalPeer, turn_id: int) -> tuple[TurnSummary, lis
 def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
     entries = agent.home[JournalStore].list_entries(turn.journal_id)
     own_entries = [entry for entry in entries if turn.id in (entry.turn_id, entry.last_turn_id)]
+    calls = agent.home[CallStore].list_in_journal(turn.journal_id)
+    decisions = {call.entry_id: {"decision": call.decision} for call in calls if call.decision}
     changes = load_changes(turn)
     return TurnSummary(
         id=turn.id,
@@ -452,7 +455,7 @@ def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
         cost=None if turn.cost is None else turn.cost / 1e6,
         first_turn=int(turn.journal_id),  # In a copy, it could be any text.
         is_continuation=bool(turn.is_continuation),
-        actions=list(describe_actions(agent, own_entries)),
+        actions=list(describe_actions(agent, own_entries, decisions)),
         files=changes.files,
         file_count=changes.file_count,
         snapshot_error=changes.error,

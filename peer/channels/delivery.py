@@ -47,6 +47,8 @@ class Channel(NamedTuple):
         remedy: The advice to show if sending fails.
         is_own: Whether the target is in this machine's settings.
         is_chat: Whether it is a bot.
+        person: The invited person whom it reaches, or "" for the user.
+        bot_key: For such a person, the `state_key` of the user's chat with the same bot.
     """
 
     name: str
@@ -55,6 +57,8 @@ class Channel(NamedTuple):
     remedy: str
     is_own: bool
     is_chat: bool = False
+    person: str = ""
+    bot_key: str = ""
 
     def send_text(self, text: str) -> None:
         """Send a text that has no secrets, or raise `SendError`."""
@@ -195,6 +199,8 @@ def _describe_refusal(peer: LocalPeer, entry: Notification, *, is_partial: bool)
 
 def suggest_reading(peer: LocalPeer, notification: Notification) -> str:
     """Return the advice on where to find all that a notification reports."""
+    if notification.person:
+        return "ask the agent's owner about it"
     if notification.message_id:
         place = notification.recipient or peer.name
         return f"on {place}, run: peer message show {notification.message_id[:8]}"

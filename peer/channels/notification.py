@@ -59,6 +59,7 @@ class Notification(NamedTuple):
         is_seen: Whether the user has read it elsewhere, so that it counts as sent.
         held_until_ms: If it must not be sent yet, the Unix time at which to look again.
         actions: One line for each action that the message reports, which `text` only counts.
+        person: The invited person who gets it, instead of the user.
     """
 
     key: str
@@ -78,6 +79,7 @@ class Notification(NamedTuple):
     is_seen: bool = False
     held_until_ms: int = 0
     actions: tuple[str, ...] = ()
+    person: str = ""
 
     @property
     def action_text(self) -> str:

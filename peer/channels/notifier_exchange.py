@@ -53,6 +53,7 @@ from peer.trust.members import (
     is_stolen_key,
     is_unowned,
 )
+from peer.trust.people import Person, list_joined, load_changes, save_changes
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError, UsageError
@@ -91,11 +92,17 @@ def _identify_all_targets(peer: LocalPeer) -> set[str]:
         *map(identify_target, peer.settings[NOTIFY].urls.split()),
         *map(identify_target, list_accounts(peer.settings)),
         *identify_targets(*load_states(peer).values()),
+        *map(identify_person, list_joined(peer)),
     }
 
 
+def identify_person(person: Person) -> str:
+    """Return the key under which the home stores what an invited person has been sent."""
+    return f"person/{person.name}/{person.invited_at}"
+
+
 def _strip_private(state: NotifierState) -> NotifierState:
-    return replace(state, urls=(), bots=(), quiet_hours=None, silences=())
+    return replace(state, urls=(), bots=(), quiet_hours=None, silences=(), people=())
 
 
 def _is_portable(url: str) -> bool:
@@ -162,8 +169,11 @@ def receive_state(peer: LocalPeer, item: Item, audience: str) -> str | None:
     state.put(NOTIFIER_STATE[author], message.ciphertext)
     state.put(NOTIFIER_SIGNER[author], signer)
     state.put(NOTIFIER_UPDATES, state.get(NOTIFIER_UPDATES) + 1)
+    if (received := _load_state(peer, author)) and is_own_machine(peer, author):
+        save_changes(peer, author, signer, received.people)
     targets = _identify_all_targets(peer)
     delete_progress(peer, previous_targets - targets)
+    start_people(peer)
     start_progress(peer, targets, min(item.head.at, peer.clock.wall_ms()))
     return None
 
@@ -186,6 +196,7 @@ def publish_state(peer: LocalPeer, *, lacks_standby: bool | None = None) -> list
             _read_targets(peer, previous),
             epoch=empty.epoch,
             silences=list_reported_silences(peer),
+            people=load_changes(peer, peer.address),
             lacks_standby=previous.lacks_standby if lacks_standby is None else lacks_standby,
         )
         state = replace(state, targets=_list_served_targets(peer, state))
@@ -258,10 +269,17 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
     return True
 
 
+def start_people(peer: LocalPeer) -> None:
+    """Let each new person get the mail from the time of joining on. Requires a transaction."""
+    for person in list_joined(peer):
+        start_progress(peer, [identify_person(person)], min(person.joined_at, peer.clock.wall_ms()))
+
+
 def share_targets(peer: LocalPeer) -> None:
     """Let new targets get the mail from now on, and tell the other machines before this sleeps."""
     targets = _identify_all_targets(peer)
     with peer.home.transaction(durable=False):
+        start_people(peer)
         start_progress(peer, targets, peer.clock.wall_ms())
     flush_outbox(peer, publish_state(peer))
 

@@ -1,7 +1,7 @@
 """Store how far a chat has been read, and what is still to be sent in either direction.
 
-It is one value for each bot, which only the holder of `READ_LOCK` writes. An effect, the cursor of
-its event and its reply can therefore be committed together.
+It is one value for each user of a bot, which only the holder of `READ_LOCK` writes. An effect, the
+cursor of its event and its reply can therefore be committed together. The owner's has the cursor.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from peer.channels.bots.base import Bot, Button, IncomingFile, OutgoingMessage
 from peer.channels.bots.markup import Span
 from peer.channels.state_keys import CHAT_PROGRESS
 from peer.home.local_peer import LocalPeer
+from peer.trust.people import Person
 
 
 class Draft(NamedTuple):
@@ -75,13 +76,26 @@ class Progress(NamedTuple):
 
 
 class Chat:
-    """The chat of one bot, on the machine that reads it."""
+    """The chat of one bot with one user, on the machine that reads it.
+
+    Attributes:
+        person: The name of the invited person who writes in it, or "" for the owner.
+    """
 
     def __init__(self, peer: LocalPeer, bot: Bot) -> None:
         self.peer = peer
         self.bot = bot
+        self.person = ""
+        self._owner_chat: Chat | None = None
         account = bot.account
         self._key = CHAT_PROGRESS[f"{account.service}/{account.bot_id}/{account.user}"]
+
+    def open_for(self, person: Person) -> Chat:
+        """Return the chat of this bot with an invited person. A new invitation starts it anew."""
+        chat = Chat(self.peer, self.bot.open_chat(person.user))
+        chat.person, chat._owner_chat = person.name, self
+        chat._key = CHAT_PROGRESS[f"person/{person.name}/{person.invited_at}"]
+        return chat
 
     def load(self) -> Progress:
         """Return the stored state."""
@@ -101,6 +115,8 @@ class Chat:
     def save(self, *new_replies: OutgoingMessage, **changes: Any) -> None:
         """Change attributes of the state and queue replies, in the open transaction if any."""
         with self.peer.home.db.atomic(durable=True):
+            if self._owner_chat and "cursor" in changes:
+                self._owner_chat.save(cursor=changes.pop("cursor"))
             progress = self.load()._replace(**changes)
             progress = progress._replace(replies=[*progress.replies, *new_replies])
             self.peer.home.state.put(self._key, json.dumps(progress._asdict()))

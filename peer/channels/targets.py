@@ -18,16 +18,18 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from peer.channels.bots.accounts import list_accounts, open_bot
 from peer.channels.bots.base import SendError
 from peer.channels.delivery import Channel, Request, suggest_reading
-from peer.channels.election import drop_superseded
+from peer.channels.election import drop_superseded, list_shared_accounts
 from peer.channels.formatting import format_notification
 from peer.channels.notification import Notification
-from peer.channels.notifier_exchange import identify_target, load_states
+from peer.channels.notifier_exchange import identify_person, identify_target, load_states
 from peer.channels.wire import BotAccount
 from peer.home.config.channel_settings import NOTIFY
 from peer.home.http import HttpRequestError, send_request
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.text import format_count, one_line
+from peer.trust.people import list_joined
+from soma_protocol.records import replace
 
 TIMEOUT_S = 15
 _MAX_PARTS = 10  # Of one notification, for a service that limits the length of a text.
@@ -58,6 +60,28 @@ def list_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
     for channel in channels:
         distinct.setdefault(channel.state_key, channel)
     return [*distinct.values()]
+
+
+def list_person_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
+    """Return a channel for each invited person, through the latest bot of their service."""
+    own = list_accounts(peer.settings)
+    accounts = [*own, *(account for _, account in list_shared_accounts(peer))]
+    bots = {each.service: each for each in sorted(accounts[::-1], key=lambda bot: bot.paired_at)}
+    channels = []
+    for person in list_joined(peer):
+        if person.service and (bot := bots.get(person.service)):
+            channel = _build_bot_channel(replace(bot, user=person.user), "", stack)
+            channels.append(
+                channel._replace(
+                    name=f"{person.name} on {bot.label}",
+                    state_key=identify_person(person),
+                    remedy=f"ask {person.name} to unblock the bot, or run `peer channel remove {person.name}`",
+                    is_own=bot in own,
+                    person=person.name,
+                    bot_key=identify_target(bot),
+                )
+            )
+    return channels
 
 
 def _build_bot_channel(account: BotAccount, source: str, stack: ExitStack) -> Channel:

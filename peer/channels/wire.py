@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+from peer.trust.people import MAX_PEOPLE, Person
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Between, Epoch, Matches, Millis, PeerName
 
@@ -89,6 +90,7 @@ class NotifierState:
         lacks_standby: Whether it coordinates unfinished tasks that no standby could take over.
         quiet_hours: Those in its settings. Only the same user's machines get them.
         silences: The deaths that it reports to the user. Likewise.
+        people: Its changes to the people in the chat. Likewise.
     """
 
     epoch: Epoch
@@ -98,3 +100,4 @@ class NotifierState:
     lacks_standby: bool = False
     quiet_hours: QuietHours | None = None
     silences: Annotated[tuple[Silence, ...], AtMost(MAX_SILENCES)] = ()
+    people: Annotated[tuple[Person, ...], AtMost(2 * MAX_PEOPLE)] = ()

@@ -117,6 +117,11 @@ def list_accepted_senders(home: Home) -> list[str]:
     return list(_load_fields(home)["accept_from"])
 
 
+def list_named_people(home: Home) -> list[str]:
+    """Return an agent's `people`, or none for any other peer."""
+    return list(_load_fields(home).get("people", ())) if is_agent_home(home) else []
+
+
 def list_waiting_senders(home: Home) -> set[str]:
     """Return the full addresses of the authors and askers of an agent's unhandled messages."""
     rows = home.db.read(

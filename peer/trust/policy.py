@@ -33,7 +33,14 @@ from enum import Enum, IntEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from peer.home.agent_facts import Guard, Right, RightKind, is_agent_home, list_rights
+from peer.home.agent_facts import (
+    Guard,
+    Right,
+    RightKind,
+    is_agent_home,
+    list_named_people,
+    list_rights,
+)
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import INTERNAL
@@ -66,6 +73,7 @@ class Party(Enum):
     OWN_AGENT = "own agent"  # An agent, a session or a task of that user.
     TEAMMATE = "teammate"  # A member that shares a squad with this machine, or its agent.
     POOL_WORKER = "pool worker"  # A present or former worker of a pool of such a squad.
+    PERSON = "named person"  # For an agent: a guest or an invited person in its `people`.
     GUEST = "guest"  # Any other member, even a steward.
     LINKED = "linked cluster"  # A peer of another cluster.
     NON_MEMBER = "non-member"  # A name in this cluster without an active key, as after a removal.
@@ -137,36 +145,36 @@ class Verdict(IntEnum):
 
 # The columns are the parties, in the order of `Party`. A dash denies.
 _GRID = """
-                              own     own   team  pool                non-
-                        owner machine agent mate  worker guest linked member forge stranger unknown
-SHOW_TEXT               allow allow   allow allow -      -     -      -      -     -        -
-SHOW_REPLY              allow allow   allow allow -      allow allow  -      -     -        -
-SHOW_TASK               allow allow   allow allow allow  ask   ask    ask    allow ask      -
-SHOW_INSIGHT            allow allow   allow allow ask    ask   ask    ask    -     -        -
-SHOW_REPUTABLE_INSIGHT  -     -       -     -     -      -     allow  -      -     -        -
-DECLARE_RULE            allow allow   ask   ask   ask    ask   ask    ask    -     -        -
-COUNT_OPINION           allow allow   allow allow -      -     -      -      -     -        -
-USE_PRIVATE_FILES       allow ask     allow ask   ask    ask   ask    ask    -     -        ask
+                             own   own   team  pool   named               non-         forge
+                       owner peer  agent mate  worker person guest linked member forge other unknown
+SHOW_TEXT              allow allow allow allow -      allow  -     -      -      -     -     -
+SHOW_REPLY             allow allow allow allow -      allow  allow allow  -      -     -     -
+SHOW_TASK              allow allow allow allow allow  ask    ask   ask    ask    allow ask   -
+SHOW_INSIGHT           allow allow allow allow ask    ask    ask   ask    ask    -     -     -
+SHOW_REPUTABLE_INSIGHT -     -     -     -     -      -      -     allow  -      -     -     -
+DECLARE_RULE           allow allow ask   ask   ask    ask    ask   ask    ask    -     -     -
+COUNT_OPINION          allow allow allow allow -      -      -     -      -      -     -     -
+USE_PRIVATE_FILES      allow ask   allow ask   ask    ask    ask   ask    ask    -     -     ask
 
-PUBLISH_LESSON          allow allow   allow allow ask    allow allow  ask    ask   ask      -
-PUBLISH_RATING          allow allow   allow allow -      -     -      -      allow -        -
-ACT_AS_PEER             allow ask     allow ask   -      -     -      -      -     -        -
-FORWARD                 allow allow   allow allow allow  allow allow  allow  -     -        -
-RECEIVE_PROGRESS        allow allow   allow allow -      -     -      -      -     -        -
-RECEIVE_LOCAL           allow allow   allow allow allow  allow -      -      -     -        -
-RECEIVE_LESSON          allow allow   allow ask   ask    ask   -      -      -     -        -
-RECEIVE_CONVERSATION    allow allow   -     allow allow  -     -      -      -     -        -
+PUBLISH_LESSON         allow allow allow allow ask    allow  allow allow  ask    ask   ask   -
+PUBLISH_RATING         allow allow allow allow -      -      -     -      -      allow -     -
+ACT_AS_PEER            allow ask   allow ask   -      -      -     -      -      -     -     -
+FORWARD                allow allow allow allow allow  allow  allow allow  allow  -     -     -
+RECEIVE_PROGRESS       allow allow allow allow -      -      -     -      -      -     -     -
+RECEIVE_LOCAL          allow allow allow allow allow  allow  allow -      -      -     -     -
+RECEIVE_LESSON         allow allow allow ask   ask    ask    ask   -      -      -     -     -
+RECEIVE_CONVERSATION   allow allow -     allow allow  -      -     -      -      -     -     -
 
-WAKE                    allow allow   allow allow -      -     -      -      -     -        -
-WAKE_RESTRICTED         -     -       -     -     -      -     allow  -      -     -        -
-RUN_BUILTIN             allow allow   allow allow allow  allow ask    ask    -     -        -
-RUN_TASK                allow allow   allow allow allow  ask   ask    ask    allow ask      -
-RUN_SHELL               allow ask     ask   ask   ask    ask   ask    ask    -     -        -
-RUN_UNCONFINED          allow ask     -     ask   ask    ask   ask    ask    -     -        ask
-USE_LOGIN               allow ask     allow ask   ask    ask   ask    ask    ask   ask      ask
+WAKE                   allow allow allow allow -      allow  -     -      -      -     -     -
+WAKE_RESTRICTED        -     -     -     -     -      -      -     allow  -      -     -     -
+RUN_BUILTIN            allow allow allow allow allow  allow  allow ask    ask    -     -     -
+RUN_TASK               allow allow allow allow allow  ask    ask   ask    ask    allow ask   -
+RUN_SHELL              allow ask   ask   ask   ask    ask    ask   ask    ask    -     -     -
+RUN_UNCONFINED         allow ask   -     ask   ask    ask    ask   ask    ask    -     -     ask
+USE_LOGIN              allow ask   allow ask   ask    ask    ask   ask    ask    ask   ask   ask
 
-MERGE                   allow allow   allow allow allow  allow allow  ask    allow ask      ask
-EXPORT_INSIGHT          allow allow   allow allow ask    ask   -      ask    -     -        -
+MERGE                  allow allow allow allow allow  allow  allow allow  ask    allow ask   ask
+EXPORT_INSIGHT         allow allow allow allow ask    ask    ask   -      ask    -     -     -
 """
 _VERDICTS = {"allow": Verdict.ALLOW, "ask": Verdict.ASK, "-": Verdict.DENY}
 TABLE: Final = {
@@ -241,7 +249,7 @@ class Classifier:
         """Return the party of an author or a reader (SESS-6).
 
         Args:
-            author: A short name, a full address, or "" for the local peer.
+            author: A short name, a full address, an invited person's name, or "" for this peer.
             key: The key that signed the content, or None if its author is unverified.
         """
         name, _, cluster = (author or self._name).partition("@")
@@ -257,7 +265,21 @@ class Classifier:
             return Party.UNKNOWN
         if is_local_peer and key == CURRENT_KEY:
             return Party.OWN_AGENT if member and member.host else Party.OWNER
-        return self.get_relation(name)
+        party = self.get_relation(name)
+        is_invited = member is None and "@" not in author
+        is_guest = party is Party.GUEST and member is not None and not (member.host or member.pool)
+        if (is_invited or is_guest) and not self._people.isdisjoint([name, *self.list_users(name)]):
+            return Party.PERSON
+        return party
+
+    def classify_sender(self, message: ReceivedMessage) -> Party:
+        """Return the party of a message's signer, or of the invited person for whom it signed."""
+        signer = ("", CURRENT_KEY) if message.state == INTERNAL else (message.author, message.key)
+        party = self.classify(*signer)
+        if not message.from_person:
+            return party
+        is_named = party in OWNERS and message.from_person in self._people
+        return Party.PERSON if is_named else Party.UNKNOWN
 
     def classify_for(self, author: str, owner: str) -> Party:
         """Return a peer's party for the user of `owner`, for whom the local peer may only work."""
@@ -281,8 +303,12 @@ class Classifier:
     def is_from_audience(self, message: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply's author may answer a message (HOSTED-17).
 
-        An agent's owner, in person, can do so from any of their machines.
+        An agent's owner, in person, can do so from any of their machines. So can an invited person,
+        and only they can answer a message that is meant for them.
         """
+        if message.to_person or reply.from_person:
+            is_named = self.classify_sender(reply) is Party.PERSON
+            return is_named and message.to_person == reply.from_person
         return message.is_addressed_to(reply.author) or (
             self.is_agent(self._name)
             and bool(message.is_local)
@@ -299,6 +325,21 @@ class Classifier:
         names = [member.name for member in self.roster.members if user in member.squads]
         is_listed = self._name in names
         return [name for name in names if is_listed and self.classify(name) is Party.OWN_MACHINE]
+
+    def list_machines_of(self, person: str) -> list[str]:
+        """Return the short names of the machines of another user, given by any one's name."""
+        return [
+            member.name
+            for member in (self.roster.members if self.roster else ())
+            if person in (member.name, *self.list_users(member.name))
+            if self.is_other_users_machine(member.name)
+        ]
+
+    def is_other_users_machine(self, name: str) -> bool:
+        """Return whether a name is an active, unmuted member through which another user writes."""
+        is_other = self.classify(name) in (Party.TEAMMATE, Party.PERSON, Party.GUEST)
+        member = self._find_member(name)
+        return is_other and member is not None and not (member.host or member.pool)
 
     def list_copy_holders(self) -> list[Member]:
         """Return the other machines that have exactly the users of the local one (COPY-1).
@@ -467,6 +508,10 @@ class Classifier:
         return False
 
     @cached_property
+    def _people(self) -> set[str]:
+        return set(list_named_people(self._home))
+
+    @cached_property
     def _muted(self) -> set[str]:
         return set(list_muted(self._home))
 
@@ -499,7 +544,7 @@ def may_inherit_agent(roster: Roster, old_host: str, new_host: str) -> bool:
 
 def is_from_owner(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether the local peer's user has written a received message in person."""
-    is_personal = not (message.auto or message.agent)
+    is_personal = not (message.auto or message.agent or message.from_person)
     return is_personal and classify(peer, message.author, message.key) in OWNERS
 
 
@@ -564,6 +609,10 @@ class ReceivedMessage(Protocol):
     def state(self) -> str:
         """Its state, which is `internal` if it was sent within this home."""
 
+    @property
+    def from_person(self) -> str:
+        """The invited person for whom its author claims to have signed it, or ""."""
+
 
 def find_allowed_ids(
     peer: LocalPeer,
@@ -582,9 +631,8 @@ def find_allowed_ids(
     classifier = build_classifier(peer)
 
     def list_parties(message: ReceivedMessage) -> list[Party]:
-        signer = ("", CURRENT_KEY) if message.state == INTERNAL else (message.author, message.key)
         askers = list_askers(peer, message.id) if message.kind == "question" else []
-        parties = [classifier.classify(*signer), *map(classifier.classify, askers)]
+        parties = [classifier.classify_sender(message), *map(classifier.classify, askers)]
         if is_for_steward_only(peer, message.author, message.audience, message.kind):
             parties.append(Party.GUEST)
         return parties

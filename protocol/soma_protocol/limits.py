@@ -106,6 +106,7 @@ heads_max = 64  # Signed document heads in a heartbeat.
 pending_recipients_max = 500
 sessions_max = 64  # Agent sessions in a heartbeat.
 private_data_max = 128  # Connections and folders of an agent in a heartbeat.
+named_people_max = 20  # People of an agent, or approvers of a connection.
 announced_tasks_max = 32  # Tasks in a heartbeat.
 spending_groups_max = 48  # Combinations of model, project and labels in a heartbeat.
 spending_entries_max = 256  # Totals of usage in a heartbeat.

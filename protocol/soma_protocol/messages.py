@@ -31,6 +31,7 @@ from soma_protocol.wire import (
     Line,
     Matches,
     Millis,
+    PeerName,
     Permille,
     RepositoryName,
     Salt,
@@ -390,6 +391,7 @@ class OpenApproval:
             may be a fraction.
         is_correctable: Whether a decision may change the fields.
         request_title: The start of the request's first message, or "".
+        approvers: The people who may decide it besides the owner.
     """
 
     id: ApprovalId
@@ -408,6 +410,7 @@ class OpenApproval:
     fields: Text = ""
     is_correctable: bool = False
     request_title: Line = ""
+    approvers: Annotated[tuple[PeerName, ...], AtMost(limits.named_people_max)] = ()
 
 
 @record(kw_only=True)
@@ -708,6 +711,8 @@ class ItemHead:
         is_exported: Whether an agent wrote it for linked clusters too, as its owner had allowed.
         actions: The changing calls that an agent's host reports with a direct message. They are
             not in the body, so that the body's author cannot write them.
+        from_person: The invited person for whom its author, a bot's machine, has signed it.
+        to_person: The invited person for whom it is meant, instead of its recipient's user.
     """
 
     author: AddressText
@@ -733,6 +738,8 @@ class ItemHead:
     private_data: Annotated[str, Matches(r"[0-9a-f]+", 64)] | None = None
     is_exported: bool | None = None
     actions: ActionList | None = None
+    from_person: PeerName | None = None
+    to_person: PeerName | None = None
 
     @property
     def is_progress(self) -> bool:
@@ -742,7 +749,7 @@ class ItemHead:
     @property
     def is_by_user(self) -> bool:
         """Whether the author's user wrote the item in person."""
-        return not (self.auto or self.agent or self.from_session)
+        return not (self.auto or self.agent or self.from_session or self.from_person)
 
 
 @record

@@ -292,6 +292,7 @@ class AgentStatus:
         is_unconfined: Whether it runs without a sandbox.
         private_data: Each of its connections and folders as an ID, a space and a phrase. The ID
             changes with the address, which the phrase leaves out.
+        people: The people who may ask it.
     """
 
     role: Line = ""
@@ -312,6 +313,7 @@ class AgentStatus:
     reads_linked_insights: bool = False
     is_unconfined: bool = False
     private_data: Annotated[tuple[Line, ...], AtMost(limits.private_data_max)] | None = None
+    people: Annotated[tuple[PeerName, ...], AtMost(limits.named_people_max)] | None = None
 
 
 UsageCount = Annotated[int, Between(0, limits.usage_max)]

@@ -135,7 +135,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         causes=_list_causes(peer, turn, continued),
         messages=messages,
         open_questions=tuple(message for message in continued if message.kind == "question"),
-        reader=peer.short_name(reader.address) if reader else "",
+        reader=peer.short_name(reader.recipient) if reader else "",
         audience=name_readers(peer, is_exported=config.exports_insights),
         journal=journal,
         checklist=checklist,
@@ -337,7 +337,9 @@ def list_journal(
     for journal_id in dict.fromkeys(earlier.journal_id for earlier in turns):
         entries = peer.home[JournalStore].list_entries(journal_id)
         calls = peer.home[CallStore].list_in_journal(journal_id)
-        actions += describe_actions(peer, entries, {call.entry_id: call.outcome for call in calls})
+        actions += describe_actions(
+            peer, entries, {call.entry_id: {"outcome": call.outcome} for call in calls}
+        )
     for action in actions:
         action["text"] = one_line(action["text"], _ACTION_CHARS)
         action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)
@@ -448,7 +450,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
         messages.append(
             TurnMessage(
                 id=message.id,
-                sender=peer.short_name(message.author),
+                sender=peer.short_name(message.sender),
                 to=ALL if message.audience == ALL else peer.name,
                 kind=message.kind,
                 text=causes.get_text(message) + (_NO_FILES if paths is None else ""),
@@ -483,7 +485,7 @@ def _quote_message(
     text = causes.get_text(message)
     text = text if max_chars is None else one_line(text, max_chars)
     text += causes.describe_files(message)
-    return QuotedMessage(id=message.id, sender=peer.short_name(message.author), text=text)
+    return QuotedMessage(id=message.id, sender=peer.short_name(message.sender), text=text)
 
 
 def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str] | None:
@@ -588,7 +590,7 @@ def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Sent
         rows.append(
             SentItem(
                 id=message.id,
-                to=ALL if message.audience == ALL else peer.short_name(message.audience),
+                to=ALL if message.audience == ALL else peer.short_name(message.recipient),
                 kind=message.kind,
                 text=one_line(causes.get_text(message), _LINE_CHARS)
                 + causes.describe_files(message),

@@ -15,6 +15,7 @@ from peer.agents.turns.causes import get_text
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.sender import find_message
+from peer.home.agent_facts import list_named_people
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
@@ -25,7 +26,7 @@ from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWNERS, Action, allows, classify, list_writers
+from peer.trust.policy import OWNERS, Action, Party, allows, classify, list_writers
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.relay import LOCAL_TOPIC, OFFER_TOPIC
@@ -34,6 +35,7 @@ MAX_TEAMMATES = 20
 MAX_TOPICS = 3
 MAX_TITLES = 5  # For each teammate.
 NO_TOPIC = "general"
+_COLLEAGUE = "your owner's colleague, who does not have your owner's authority"
 _LINE_CHARS = 120
 _SCANNED_ITEMS = 200
 _COUNTS = ("insights", "answers", "helped", "wrong")
@@ -75,7 +77,8 @@ def list_team(peer: LocalPeer, request_id: str) -> tuple[list[Teammate], int]:
         work = []
         if is_alive and scorer.classifier.accepts(name):
             work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
-        role = "your owner" if classify(peer, name) in OWNERS else ""
+        party = classify(peer, name)
+        role = "your owner" if party in OWNERS else _COLLEAGUE * (party is Party.PERSON)
         rows.append(
             Teammate(
                 name=name,
@@ -88,7 +91,25 @@ def list_team(peer: LocalPeer, request_id: str) -> tuple[list[Teammate], int]:
                 **_describe_requests(peer, own, requests.get(name, [])),
             )
         )
-    return rows, len(names) - len(rows)
+    return [*rows, *_list_invited_people(peer)], len(names) - len(rows)
+
+
+def _list_invited_people(peer: LocalPeer) -> list[Teammate]:
+    """Return a row for each of an agent's `people` who is no member."""
+    return [
+        Teammate(
+            name=name,
+            is_agent=False,
+            role=_COLLEAGUE,
+            state="unknown",
+            work="",
+            reputation=0.5,
+            record=[],
+            **_describe_requests(peer, None, []),
+        )
+        for name in list_named_people(peer.home)
+        if get_authorization(peer).find_member(name) is None
+    ]
 
 
 def _describe_requests(peer: LocalPeer, own: Request | None, requests: list[TeamRequest]) -> Row:

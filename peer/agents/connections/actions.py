@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from peer.agents.connections.permissions import format_target
-from peer.agents.connections.store import CallStore, StoredCall
+from peer.agents.connections.store import THE_OWNER, CallStore, StoredCall
 from peer.agents.journal.mail import MailJournal
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.turns.causes import list_replies
@@ -264,6 +264,8 @@ def describe_call(agent: LocalPeer, call: StoredCall) -> ReportedCall:
         remark = call.state
     if call.corrected_fields:
         remark = ", ".join(filter(None, [remark, "corrected"]))
+    if call.decided_by != THE_OWNER:
+        remark = ", ".join(filter(None, [remark, call.decision]))
     arguments = " ".join([*(text for _, text in call.call.list_uploads()), call.data])
     return ReportedCall(
         id=call.id,

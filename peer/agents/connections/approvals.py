@@ -22,10 +22,11 @@ from peer.agents.connections.kept_servers import find_request_id, list_server_no
 from peer.agents.connections.mail.holds import find_unconfirmed_mail, list_mail_notes
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.paths import normalize_call
-from peer.agents.connections.permissions import CALLS_PER_DAY
+from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection, format_target
 from peer.agents.connections.results import require_connection
 from peer.agents.connections.states import (
     MAX_HELD_CHARS,
+    compute_approval_id,
     describe_content,
     find_obsolete_calls,
     find_withdrawal_reason,
@@ -34,7 +35,7 @@ from peer.agents.connections.states import (
     may_send,
     save_call,
 )
-from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
+from peer.agents.connections.store import CALL, OPEN_STATES, THE_OWNER, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, Connection, load_agent_config
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
@@ -42,12 +43,15 @@ from peer.agents.turns.causes import get_text
 from peer.agents.turns.new_mail import find_joined_ids
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
+from peer.bus.mail.updates import send_update
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import format_minute, format_timestamp, one_line, truncate
 from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import ActionList, Note
 from soma_protocol.records import replace
@@ -139,8 +143,9 @@ def decide_call(
     approve: bool,
     reason: str = "",
     corrected: Call | None = None,
+    approver: str = "",
 ) -> None:
-    """Apply the owner's decision about a held or unknown call.
+    """Apply a decision about a held or unknown call, and tell the others who could have made it.
 
     Args:
         agent: The agent.
@@ -148,6 +153,7 @@ def decide_call(
         approve: True lets the host send it once, and False denies it.
         reason: The explanation of a denial, for the agent.
         corrected: The normalized call that is to be sent in its place, if any.
+        approver: The name of the person who decides, or "" for the owner.
 
     Raises:
         UsageError: The call does not wait for this decision any more.
@@ -167,7 +173,29 @@ def decide_call(
             agent.home[MailStore].save(mail._replace(state="sent"))  # The next poll files it.
         decided = current._replace(state="approved" if approve else "denied")
         decided = decided._replace(reason="" if approve else reason)
+        decided = decided._replace(decided_by=approver or THE_OWNER)
         save_call(agent, decided._replace(is_approved=approve, sent_at=0))
+        _report_decision(agent, compute_approval_id(agent.name, call), decided)
+
+
+def _report_decision(agent: LocalPeer, approval_id: str, call: StoredCall) -> None:
+    """Queue a note for the owner and each approver, except the one who has decided (PEOPLE-5)."""
+    connection = find_connection(agent, call.connection)
+    if connection is None or not connection.approvers:
+        return
+    target = one_line(f"{format_target(call.call)} on {call.connection}", _TITLE_CHARS)
+    text = f"{approval_id} needs no decision any more: it was {call.decision}.\n{target}"
+    note = Note(text=text + (f"\nCorrected: {call.corrected_fields}" * bool(call.corrected_fields)))
+    authorization = get_authorization(agent)
+    for name in sorted({THE_OWNER, *connection.approvers} - {call.decided_by}):
+        if name == THE_OWNER:
+            send_update(agent, find_owner(agent), note)
+        elif authorization.find_member(name) is None:
+            host = agent.full_address(authorization.get_host(agent.name))
+            send_update(agent, host, note, to_person=name)
+        else:
+            for machine in build_classifier(agent).list_machines_of(name)[:1]:
+                send_update(agent, agent.full_address(machine), note)
 
 
 def _name_corrected_fields(connection: Connection, original: Call, corrected: Call) -> str:
@@ -223,6 +251,7 @@ def _build_approvals(
             request=request_id,
             request_title=one_line(title[: 4 * _TITLE_CHARS], _TITLE_CHARS),
             requester=requester,
+            approvers=connection.approvers if connection else (),
         )
 
 
@@ -346,6 +375,7 @@ class CallApprovals(ApprovalKind):
                 approve=approve,
                 reason=approval.reason,
                 corrected=corrected,
+                approver=approval.decided_by,
             )
             if approval.is_lasting and approve:
                 rule = build_rule(connection, corrected, options)

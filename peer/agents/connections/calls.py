@@ -498,6 +498,7 @@ def _take_unused_approval(agent: LocalPeer, new: StoredCall) -> StoredCall | Non
             original_data=failed.original_data,
             corrected_fields=failed.corrected_fields,
             approved_until=failed.approved_until,
+            decided_by=failed.decided_by,
         )
     return None
 

@@ -19,7 +19,15 @@ from soma_protocol import canonical
 
 CALLS_PER_DAY = 10  # Of the rule that an approval for good adds.
 _FIRST_KEYS = ("name", "url", "mcp_url", "mcp_command", "headers", "env", "hosts")
-_PERMISSION_KEYS = ("description", "display_name", "allow", "reads", "tools", "idempotent")
+_PERMISSION_KEYS = (
+    "description",
+    "display_name",
+    "allow",
+    "reads",
+    "tools",
+    "idempotent",
+    "approvers",
+)
 
 
 def find_connection(agent: LocalPeer, name: str) -> Connection | None:

@@ -11,7 +11,7 @@ from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError
 
 MAX_REPLY_CHARS = 40_000  # For a model. Claude Code refuses a result of over 25,000 tokens.
-CORRECTION_NOTICE = "Your owner has corrected the call, and approved only this form of it:"
+CORRECTION_NOTICE = "The approver has corrected the call, and approved only this form of it:"
 WAIT_ADVICE = (
     "do not make it again in any form. Do what does not depend on it, and end your turn; you"
     " continue with its result"

@@ -16,7 +16,14 @@ from peer.agents.connections.permissions import (
     is_selected,
 )
 from peer.agents.connections.results import format_failure
-from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
+from peer.agents.connections.store import (
+    CALL,
+    OPEN_STATES,
+    THE_OWNER,
+    CallState,
+    CallStore,
+    StoredCall,
+)
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
 from peer.agents.journal.store import JournalStore
@@ -47,11 +54,11 @@ _NOT_RESENT = (
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
     "held": "This machine has not made it, and it waits for the owner's approval",
-    "approved": "The owner has approved it, and it is about to be made",
+    "approved": "It is approved, and it is about to be made",
     "sending": "It is being made, and the reply has not come yet",
     "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",
     "failed": "It has changed nothing, and can be made again",
-    "denied": "The owner has denied it, so it was not made",
+    "denied": "It was denied by {decider}, so it was not made",
     "withdrawn": "It was withdrawn",
 }
 
@@ -95,9 +102,10 @@ def describe_outcome(call: StoredCall) -> str:
     """Return the body of a successful call's reply, or else a description of its state."""
     if call.state == "done":
         return format_failure(call.status, call.reply) if call.is_error else call.reply
-    description = _DESCRIPTIONS[call.state]
+    decider = call.decided_by or THE_OWNER
+    description = _DESCRIPTIONS[call.state].format(decider=decider)
     if call.is_in_doubt and call.state not in OPEN_STATES:
-        cause = "the owner has decided so" if call.state == "denied" else "it was withdrawn"
+        cause = f"{decider} has decided so" if call.state == "denied" else "it was withdrawn"
         description = f"{_NOT_RESENT} {cause}"
     elif call.is_retrying:
         description = _RETRYING
@@ -107,7 +115,7 @@ def describe_outcome(call: StoredCall) -> str:
         description += " within a day, unchanged, without a new approval"
     reason = call.reason or (call.exceeded_limit if call.state == "held" else "")
     if reason and call.state == "denied":
-        description += ". The owner says"
+        description += ". The reason"
     text = f"{': '.join(filter(None, [description, reason])).removesuffix('.')}."
     reply = truncate(call.reply, _MAX_REFUSAL_CHARS) if call.state in ("failed", "unknown") else ""
     return f"{text}\n{reply}" if reply else text
@@ -119,7 +127,7 @@ def store_call(home: Home, call: StoredCall) -> None:
     if call.state != "sending":  # Without a result, the entry reads as unknown.
         result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)
         if call.corrected_fields:
-            result = f"Your owner has corrected {call.corrected_fields} in this call.\n{result}"
+            result = f"The approver has corrected {call.corrected_fields} in this call.\n{result}"
             home[JournalStore].set_text(
                 call.entry_id, truncate(format_call(call.call), MAX_JOURNAL_CHARS)
             )

@@ -11,6 +11,7 @@ from soma_protocol.messages import CallOutcome
 from soma_protocol.records import NamedTuple
 
 CALL = "call"  # The kind of a call's journal entry, of its cause and of its approval.
+THE_OWNER = "the owner"  # No name contains a space.
 CallState = Literal[
     "held",  # It waits for the owner's approval.
     "approved",  # It waits for the host to send it, or to retry it on an idempotent connection.
@@ -58,6 +59,7 @@ class StoredCall(NamedTuple):
         reply_parts: The headers, files and notices of the reply; see `keep_reply`.
         shown_until: For a mail that newer ones have overtaken, the `stored_at` of the last one that
             its approval shows, or else 0.
+        decided_by: The name of the approver who has last decided it, `THE_OWNER`, or "".
     """
 
     id: str
@@ -94,6 +96,13 @@ class StoredCall(NamedTuple):
     uploads: str = ""
     reply_parts: str = ""
     shown_until: int = 0
+    decided_by: str = ""
+
+    @property
+    def decision(self) -> str:
+        """A phrase such as "approved by the owner", or "" if no person has decided it."""
+        verb = "denied" if self.state == "denied" else "approved"
+        return f"{verb} by {self.decided_by}" if self.decided_by else ""
 
     @property
     def call(self) -> Call:

@@ -166,6 +166,7 @@ class Connection:
         reads: The patterns of further calls that change nothing, as in `Rule.call`.
         tools: The patterns of the tools that the agent gets, or none for all.
         idempotent: Whether the API honours `Idempotency-Key`, so that an unknown call is retried.
+        approvers: The people who may decide its held calls, besides the owner.
     """
 
     name: str
@@ -187,6 +188,7 @@ class Connection:
     reads: tuple[str, ...] = ()
     tools: tuple[str, ...] = ()
     idempotent: bool = False
+    approvers: tuple[str, ...] = ()
 
     @property
     def content_type(self) -> str:
@@ -244,6 +246,7 @@ class AgentConfig:
         reads_web: Whether it may read public web pages.
         repositories: The absolute paths of the repositories in which it may add tasks.
         accept_from: The agents, or `all`, that it hears without an approval of the sender.
+        people: The members and invited people who may ask it, and to whom it may write.
         is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
         exports_insights: Whether its insights, questions and mail may cross links.
         linked_insights: The user's choice of whether it reads the insights of linked clusters, or
@@ -274,6 +277,7 @@ class AgentConfig:
     reads_web: bool = False
     repositories: tuple[str, ...] = ()
     accept_from: tuple[str, ...] = ()
+    people: tuple[str, ...] = ()
     is_unconfined: bool = False
     exports_insights: bool = False
     linked_insights: bool | None = None

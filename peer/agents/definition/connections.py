@@ -22,8 +22,9 @@ from peer.agents.definition.oauth import (
 from peer.agents.definition.rules import describe_rule, dump_rule, parse_read
 from peer.home.secret_formats import locate_formats
 from peer.home.secrets import MIN_DISTINCT_CHARS, list_credentials
-from peer.home.validation import validate_text
+from peer.home.validation import validate_name, validate_text
 from peer.platform.shell import join_posix
+from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -44,6 +45,7 @@ CONNECTION_KEYS: Mapping[str, tuple[Any, str]] = {
     "reads": (list[str], '["POST /search"], or ["list_*"] for MCP'),
     "allow": (list[Any], '["POST /notes"], or start each rule with [[connections.NAME.allow]]'),
     "idempotent": (bool, "true"),
+    "approvers": (list[str], '["manager"]'),
 }
 _MAX_DESCRIPTION_CHARS = 2_000
 _MAX_PORT = 65_535
@@ -78,6 +80,8 @@ def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
         return {key: tuple(parse_read(text, is_http="url" in table) for text in value)}
     if key == "tools":
         return {key: _parse_tools(value, is_http="url" in table)}
+    if key == "approvers":
+        return {key: parse_people(value)}
     if key == "idempotent":
         if value and "url" not in table:
             raise UsageError("an MCP server gets no Idempotency-Key", "remove it")
@@ -87,6 +91,15 @@ def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
     if not is_local and key != "headers":
         raise UsageError("only a local MCP server has this key", "remove it")
     return {key: tuple(map(_parse_host, value)) if key == "hosts" else _parse_pairs(key, value)}
+
+
+def parse_people(people: list[str]) -> tuple[str, ...]:
+    """Return the value of `people` or `approvers`, or raise `UsageError`."""
+    if len(people) > limits.named_people_max:
+        raise UsageError(f"it names over {limits.named_people_max} people", "remove some")
+    for name in people:
+        validate_name(name, "person")
+    return tuple(dict.fromkeys(people))
 
 
 def _parse_tools(patterns: list[str], *, is_http: bool) -> tuple[str, ...]:
@@ -182,6 +195,7 @@ def dump_connection(connection: Connection) -> dict[str, Any]:
         "reads": list(connection.reads),
         "allow": list(map(dump_rule, connection.allow)),
         "idempotent": connection.idempotent,
+        "approvers": list(connection.approvers),
     }
     return {key: value for key, value in table.items() if value}
 
@@ -211,7 +225,8 @@ def describe_connection(
         usage = f"; {describe_usage(connection, rule)}" if describe_usage else ""
         yield f"let it call {name} unasked with {describe_rule(rule)}{usage}"
     has_free_calls = reads or connection.allow or connection.imap
-    yield f"ask you before each {'other ' if has_free_calls else ''}call to {name}"
+    deciders = " or ".join(["you", *connection.approvers])
+    yield f"ask {deciders} before each {'other ' if has_free_calls else ''}call to {name}"
     if connection.idempotent:
         yield f"retry unknown calls to {name} unasked, trusting it to honour Idempotency-Key"
 

@@ -59,6 +59,8 @@ def describe_grants(
         shown = ", ".join(["its role", "instructions", "exported insights", *config.answer_files])
         yield f"show such a turn only this, all of which the asker may obtain: {shown}"
     yield "wake it for messages from you and your team"
+    if config.people:
+        yield f"let {', '.join(config.people)} ask it, and let it write to them"
     yield from _describe_senders(config)
     cost = f"{format_usd(config.budget_micro_usd / 1e6)} and " if config.engines else ""
     turns = format_count(config.max_turns, "turn")
@@ -178,8 +180,13 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "it answers no linked cluster until you run `peer agent add` with --answer-unconfined"
     elif config.answer_linked and not config.exports_insights:
         yield "it answers no linked cluster until you run `peer agent add` with --export"
+    if config.people:
+        yield f"{', '.join(config.people)} can learn all that it knows, and make it use its rights"
     for connection in config.connections:
         yield from list_connection_risks(connection)
+        for name in connection.approvers:
+            verbs = "ask for, correct" if name in config.people else "correct"
+            yield f"{name} can {verbs} and approve ANY call to {connection.name}"
         if connection.mcp_command and not config.has_sandbox:
             yield f"the server {connection.name} runs WITHOUT the sandbox, and can reach any host"
     if config.reads_web and config.engines:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from pathlib import PurePath
 
 from peer.agents.definition.config import MAX_KEEP_DAYS
+from peer.agents.definition.connections import parse_people
 from peer.agents.definition.declaration import AgentKey, AgentRequest, parse_grants
 from peer.agents.definition.directory import read_answer_file
 from peer.agents.definition.paths import resolve_path, shorten_path
@@ -217,6 +218,14 @@ _KEYS = (
         '["reader"]',
         parse=_parse_senders,
         dump=lambda senders, _: list(senders),
+    ),
+    AgentKey(
+        "people",
+        "people",
+        list[str],
+        '["manager"]',
+        parse=lambda people, _: parse_people(people),
+        dump=lambda people, _: list(people),
     ),
     AgentKey("max_turns", "max_turns", int, "100", _parse_max_turns),
     AgentKey(

@@ -9,7 +9,7 @@ from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry
 from peer.agents.turns import causes
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
-from peer.home.text import TypedRow
+from peer.home.text import Row, TypedRow
 from soma_protocol.messages import Completion
 from soma_protocol.page import ALL
 
@@ -42,6 +42,8 @@ class JournalAction(TypedRow):
         to: Only for an item: its recipient's name, `all`, or "" if it is erased.
         replies: Only for a question in a briefing: the replies that have been read.
         outcome: Only for a changing call: `done`, `refused`, `unknown`, `held` or `denied`.
+        decision: Only in the log, for a call that a person has decided: "approved by NAME", or
+            "denied by NAME".
     """
 
     turn: int
@@ -53,17 +55,18 @@ class JournalAction(TypedRow):
     to: str | None = None
     replies: Sequence[QuotedMessage] = ()
     outcome: str | None = None
+    decision: str | None = None
 
 
 def describe_actions(
-    peer: LocalPeer, entries: Iterable[JournalEntry], outcomes: Mapping[int, str] | None = None
+    peer: LocalPeer, entries: Iterable[JournalEntry], calls: Mapping[int, Row] | None = None
 ) -> Iterator[JournalAction]:
     """Yield a row for each action, or for each item of one that sent several.
 
     Args:
         peer: The agent.
         entries: Entries of its journals.
-        outcomes: The outcomes of changing calls, by the id of their entry.
+        calls: Further fields of the rows of changing calls, by the id of their entry.
     """
     for entry in entries:
         describe = partial(
@@ -75,7 +78,7 @@ def describe_actions(
             replayed_in=None if entry.last_turn_id == entry.turn_id else entry.last_turn_id,
         )
         if entry.kind not in (ITEM, NOTICE):
-            yield describe(outcome=(outcomes or {}).get(entry.id))
+            yield describe(**(calls or {}).get(entry.id, {}))
             continue
         for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)
@@ -84,7 +87,7 @@ def describe_actions(
             elif message.kind != Completion.kind:
                 yield describe(
                     id=item_id,
-                    to=ALL if message.audience == ALL else peer.short_name(message.audience),
+                    to=ALL if message.audience == ALL else peer.short_name(message.recipient),
                     kind=NOTICE if message.auto and message.kind == "note" else message.kind,
                     text=causes.get_text(message) + causes.describe_files(message),
                     result=message.state if message.state in ("held", "dropped") else "sent",
@@ -95,6 +98,8 @@ def format_action(row: JournalAction) -> str:
     """Return the heading of an action, which quotes no text."""
     if row.kind == CANCELLATION:
         return "cancelled"
+    if row.decision:
+        return f"{format_action(JournalAction.from_row(row | {'decision': None}))}, {row.decision}"
     if row.outcome not in (None, "unknown"):
         return f"{row.kind}, {row.outcome}"
     if row.id is None:

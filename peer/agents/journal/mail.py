@@ -52,7 +52,7 @@ class MailJournal(TurnJournal[LocalPeer]):
         addresses = [address for address, _ in recipients]
         is_reply = (
             question is not None
-            and (re == question.id or (re is None and addresses == [question.author]))
+            and (re == question.id or (re is None and addresses == [question.sender]))
             and all(isinstance(body, Note | Answer) for body in bodies)
         )
         arguments = describe_send([label for _, label in recipients], bodies, re, files)

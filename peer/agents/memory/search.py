@@ -41,7 +41,7 @@ class Memory(NamedTuple):
 
     Attributes:
         id: The id of its message, the number of its turn, or the path of its file.
-        audience: For a message, its recipient's full address or `all`.
+        audience: For a message, the result of `StoredMessage.recipient`.
     """
 
     id: str
@@ -133,7 +133,9 @@ def _open_passage(agent: LocalPeer, passage: Passage, turn: TurnRecord | None) -
     if passage.source == "item":
         for message in agent.home.messages.get_by_row_ids([int(passage.key)]):
             if _may_recall(agent, message):
-                return Memory(message.id, passage, message.audience)
+                return Memory(
+                    message.id, passage._replace(author=message.sender), message.recipient
+                )
         return None
     if passage.source == "journal_entry":
         entry = agent.home[JournalStore].find_entry(int(passage.key))

@@ -306,7 +306,7 @@ class _View:
         return RequestSummary(
             id=message.id,
             agent=name,
-            sender=sender.name,
+            sender=message.from_person or sender.name,
             title=get_title(message),
             state=state,
             created_at=format_time(message.stored_at),

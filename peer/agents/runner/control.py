@@ -57,9 +57,9 @@ def receive_control(agent: LocalPeer, item: Item, audience: str) -> str | None:
     collect_causes(agent)  # The request's question may have come with the order.
     request = agent.home[TurnStore].find_request(request_id)
     if request is None:  # It may yet arrive, and is then cancelled at once.
-        request = Request(request_id, order.author, agent.clock.wall_ms(), is_by_owner)
+        request = Request(request_id, order.sender, agent.clock.wall_ms(), is_by_owner)
     is_trusted = is_by_owner or find_allowed_ids(agent, Action.WAKE, [order], is_accepted=True)
-    if not (is_by_owner or (is_trusted and request.requester == order.author)):
+    if not (is_by_owner or (is_trusted and request.requester == order.sender)):
         return f"message {item.id[:8]} is refused: only its requester can {action} a request"
     result = control_request(agent, request, action, is_by_user=item.head.is_by_user)
     if action == "cancel" and _list_awaited(agent, request.id):
@@ -297,7 +297,7 @@ def _describe_work(agent: LocalPeer, turn: TurnRecord, inputs: Sequence[Cause]) 
     message = find_cause_message(agent, inputs[0])
     if message and is_from_owner(agent, message):
         text += f" (“{one_line(get_text(message), 40)}”)"
-    elif subject := agent.short_name(message.author) if message else inputs[0].routine:
+    elif subject := agent.short_name(message.sender) if message else inputs[0].routine:
         text += f" (for {subject})"
     calls = agent.home[CallStore].list_open()
     count = sum(call.state == "held" and call.journal_id == turn.journal_id for call in calls)

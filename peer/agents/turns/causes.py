@@ -154,8 +154,14 @@ def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
         text = one_line(f"{name}: {text}", _TITLE_CHARS)
         return {"kind": cause.kind, "id": cause.subject, "text": text, "routine": name}
     if message := find_cause_message(peer, cause):
-        text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
+        text = f"{message.kind} {message.id[:8]} from {name_sender(peer, message)}"
     return {"kind": cause.kind, "id": cause.subject, "text": text}
+
+
+def name_sender(peer: LocalPeer, message: StoredMessage) -> str:
+    """Return a message's sender for a log, with the machine that has signed for a person."""
+    author = peer.short_name(message.author)
+    return f"{message.from_person} (via {author})" if message.from_person else author
 
 
 def list_file_names(message: StoredMessage) -> list[str]:
@@ -180,7 +186,8 @@ def get_authority(peer: LocalPeer, message: StoredMessage) -> str:
     """Return `owner`, `teammate` or `automatic`; see `TurnMessage.authority`."""
     if message.auto:
         return "automatic"
-    is_from_owner = not message.agent and classify(peer, message.author) in OWNERS
+    is_personal = not (message.agent or message.from_person)
+    is_from_owner = is_personal and classify(peer, message.author) in OWNERS
     return "owner" if is_from_owner else "teammate"
 
 

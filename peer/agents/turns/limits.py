@@ -232,12 +232,12 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
         elif cause.kind == "message" and cause.parent_turn is None and is_serving:
             with suppress(NotFoundError):
                 message = peer.home.messages.get(cause.subject)
-                phrases.append(f"handling a message from {peer.short_name(message.author)}")
+                phrases.append(f"handling a message from {peer.short_name(message.sender)}")
         elif (cause.kind, cause.state) == ("call", "awaited"):
             phrases.append("waiting for its owner's decision about a call")
         elif (cause.kind, cause.state) == ("silence", "awaited"):
             with suppress(NotFoundError):
-                audience = peer.home.messages.get(cause.subject).audience
+                audience = peer.home.messages.get(cause.subject).recipient
                 name = "the team" if audience == ALL else peer.short_name(audience)
                 phrases.append(f"waiting for an answer from {name}")
     return ", ".join(dict.fromkeys(phrases))
@@ -280,6 +280,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         reads_linked_insights=config.reads_linked_insights,
         is_unconfined=is_unconfined_agent(peer.home),
         private_data=announce_private_data(load_rights(peer.home, Guard.PRIVATE_DATA)),
+        people=config.people or None,
     )
 
 

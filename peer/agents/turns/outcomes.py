@@ -161,7 +161,7 @@ def _explain_silence(peer: LocalPeer, asked: Cause, question: StoredMessage | No
             return ""
     if question is None or question.state in ("dropped", "expired"):
         return f"Your {subject} was not delivered, or has been erased."
-    name = "The team" if question.audience == ALL else peer.short_name(question.audience)
+    name = "The team" if question.audience == ALL else peer.short_name(question.recipient)
     if question.audience != ALL and (reason := explain_absence(peer, name)):
         return f"{reason}, so you get no answer to your {subject}."
     if is_overdue(peer, asked) and not is_asking_agent(peer, question):

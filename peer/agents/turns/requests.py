@@ -44,7 +44,7 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
     else:
         body = canonical.decode(message.data)["body"] if message.kind == "question" else {}
         request = request._replace(
-            requester=message.author,
+            requester=message.sender,
             is_by_owner=is_from_owner(peer, message),
             parent_id=body.get("parent") or "",
             goal=body.get("goal") or "",
@@ -71,7 +71,7 @@ def find_replied_request(
     if request is None or request.cancelled_at:
         return None
     is_owners = request.is_by_owner or not request.requester
-    is_requester = reply.author == request.requester or (is_owners and is_from_owner(peer, reply))
+    is_requester = reply.sender == request.requester or (is_owners and is_from_owner(peer, reply))
     return request if is_requester else None
 
 

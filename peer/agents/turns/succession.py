@@ -127,7 +127,7 @@ def queue_reply(
     actions: ActionList | None = None,
 ) -> str:
     """Store an automatic reply to a message, which the next tick sends, and return its id."""
-    head = compose_automatic(agent, body, priority).head
+    head = compose_automatic(agent, body, priority, to_person=message.from_person).head
     head = replace(head, re=message.id, thread=message.thread, depth=message.depth + 1)
     item = build_item(replace(head, actions=actions), body)
     agent.home.sent.add([item], message.author, agent.clock.wall_ms())

@@ -8,6 +8,9 @@ The host stores the first such decision in the transaction that receives it, and
 later step of the tick. Each step can be repeated, so a kill loses nothing. It answers with a note
 if the decision fails, or adds or revokes a rule.
 
+A call's *approvers* can decide it too (PEOPLE-4). A member's machines get copies of only those that
+name them. For an invited person, the machine that reads the chat signs the decision.
+
 The rules of a host's agents travel in the same way, as a second set (ASK-23). Their copies are
 never open, and lack the use of a rule, so that a call causes no message.
 """
@@ -34,13 +37,15 @@ from peer.trust.approvals.kinds import (
     has_rule_kind,
     load_kind,
     request_rule_update,
+    restrict_to_approver,
 )
 from peer.trust.approvals.presentation import escape_line
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.members import find_epoch, has_left, is_stolen_key
-from peer.trust.policy import list_own_machines
+from peer.trust.people import load_people
+from peer.trust.policy import build_classifier, list_own_machines
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, UsageError
 from soma_protocol.file_encryption import (
@@ -80,7 +85,7 @@ class RemoteApprovals(ApprovalKind):
         """Yield the copies whose host is still one of the user's machines."""
         for copy in self.peer.home[ApprovalStore].select(kind=REMOTE_KIND):
             host = copy.details["host"]
-            if not _is_own_machine(self.peer, host, copy.details["key"]):
+            if not _may_ask(self.peer, host, copy.details):
                 continue
             if has_rule_kind(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
                 continue
@@ -98,6 +103,7 @@ class RemoteApprovals(ApprovalKind):
                 sender=host,
                 notes=tuple(notes),
                 obstacle=obstacle,
+                approvers=tuple(copy.details.get("approvers", ())),
                 **{name: copy.details[name] for name in (*_DETAILS, "fields")},
             )
 
@@ -122,6 +128,23 @@ class RemoteApprovals(ApprovalKind):
 
 class _DecidedError(NotFoundError):
     """This machine has already sent a decision about an approval."""
+
+
+def _may_ask(peer: LocalPeer, host: str, details: Row) -> bool:
+    """Return whether a copy is from the user's machine, or about a call of another user's agent."""
+    if _is_own_machine(peer, host, details["key"]):
+        return not details.get("is_foreign")
+    return (
+        bool(details.get("is_foreign"))
+        and _is_other_machine(peer, host, details["key"])
+        and _is_hosted_by(peer, details["agent"], host)
+    )
+
+
+def _is_other_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
+    """Return whether a key is valid for a machine of another user."""
+    is_machine = build_classifier(peer).is_other_users_machine(name)
+    return is_machine and not is_stolen_key(peer, peer.full_address(name), key or "")
 
 
 def _is_hosted_by(peer: LocalPeer, agent: str, host: str) -> bool:
@@ -153,7 +176,11 @@ def build_decision(
 
 
 def _send_decision(
-    peer: LocalPeer, host: str, decision: UserDecision, in_transaction: Callable[[], None]
+    peer: LocalPeer,
+    host: str,
+    decision: UserDecision,
+    in_transaction: Callable[[], None],
+    person: str = "",
 ) -> None:
     """Send a decision, and mark the approval's copy if this machine has one."""
     store = peer.home[ApprovalStore]
@@ -162,30 +189,43 @@ def _send_decision(
         for copy in store.select(kind=REMOTE_KIND, subject=f"{host}/{decision.id}"):
             if not _is_about(decision, copy):
                 continue
+            if person and person not in copy.details["approvers"]:
+                raise _make_absence_error(decision)
             if copy.state == _DECIDED:
-                raise _DecidedError(f"you have already decided {format_id(copy)}")
-            note = _describe_transit(copy, host, decision)
+                raise _DecidedError(f"{format_id(copy)} is already decided")
+            note = _describe_transit(copy, host, decision, person)
             store.save(replace(copy, state=_DECIDED, details=copy.details | {"decision": note}))
         peer.home.state.put(state_keys.DECISION_SENT_AT[host], peer.clock.wall_ms())
         in_transaction()
 
-    send_items(peer, [host], [decision], priority=1, in_transaction=mark_decided)
+    send_items(
+        peer, [host], [decision], priority=1, in_transaction=mark_decided, from_person=person
+    )
 
 
-def _describe_transit(copy: Approval, host: str, decision: UserDecision) -> str:
+def _make_absence_error(decision: UserDecision) -> NotFoundError:
+    return NotFoundError(f"{decision.id} is already decided, has changed or was withdrawn")
+
+
+def _describe_transit(copy: Approval, host: str, decision: UserDecision, person: str) -> str:
     if has_rule_kind(copy):
         return f"your revocation is on its way; the rule applies until {host} confirms in a message"
     noun = "approval" if decision.is_approved else "denial"
     if decision.corrections:
         noun += f" with {format_count(len(decision.corrections), 'correction')}"
-    text = f"your {noun} is on its way; it takes effect when {host} receives it"
+    owner = f"{person}'s" if person else "your"
+    text = f"{owner} {noun} is on its way; it takes effect when {host} receives it"
     if decision.is_lasting:
         return f"{text}, which then confirms the rule in a message"
     return f"{text}, unless another was first"
 
 
 def decide_shown_approval(
-    peer: LocalPeer, host: str, decision: UserDecision, in_transaction: Callable[[], None]
+    peer: LocalPeer,
+    host: str,
+    decision: UserDecision,
+    in_transaction: Callable[[], None],
+    person: str = "",
 ) -> Approval | None:
     """Decide a shared approval that the user has read elsewhere, even if no copy has arrived here.
 
@@ -194,6 +234,7 @@ def decide_shown_approval(
         host: The name of the approval's host, which is this or another of the user's machines.
         decision: The decision, which the host compares with its open approvals and its rules.
         in_transaction: Called in the transaction that queues the decision for another machine.
+        person: The invited person who decides, or "" for the user.
 
     Returns:
         The decided approval, or None if the decision is on its way to another machine.
@@ -206,11 +247,11 @@ def decide_shown_approval(
     require_user(peer.caller, "decide an approval")
     with lock_decisions(peer):
         if host != peer.name:
-            _send_decision(peer, host, decision, in_transaction)
+            _send_decision(peer, host, decision, in_transaction, person)
             return None
-        approval = _find_subject(peer, decision)
+        approval = _find_subject(peer, decision, peer.name, person)
         if approval is None:
-            raise NotFoundError(f"{decision.id} is already decided, has changed or was withdrawn")
+            raise _make_absence_error(decision)
         return _apply_user_decision(peer, approval, decision)
 
 
@@ -265,7 +306,7 @@ def _list_shared_rules(peer: LocalPeer) -> list[Approval]:
 
 
 def share_approvals(peer: LocalPeer) -> None:
-    """Queue for each of the user's other machines the changes to the open approvals."""
+    """Queue the changes to the open approvals for the user's other machines, and approvers'."""
     _share_changes(peer, lists_rules=False)
 
 
@@ -280,11 +321,14 @@ def _share_changes(peer: LocalPeer, *, lists_rules: bool) -> None:
     names = [
         name for name in list_own_machines(peer) if not has_left(peer, peer.full_address(name))
     ]
-    list_shared = _list_shared_rules if lists_rules else _list_shared_approvals
-    approvals = list_shared(peer) if names else []
-    listing = OpenApprovals(ids=tuple(each.id for each in approvals), lists_rules=lists_rules)
-    for name in sorted({*names, *state.list_suffixes(stamp_keys)}):
-        key = find_encryption_key(peer, peer.full_address(name)) if name in names else None
+    if lists_rules:
+        lists = dict.fromkeys(names, _list_shared_rules(peer) if names else [])
+    else:
+        lists = _select_for_machines(peer, names)
+    for name in sorted({*lists, *state.list_suffixes(stamp_keys)}):
+        approvals = lists.get(name, [])
+        listing = OpenApprovals(ids=tuple(each.id for each in approvals), lists_rules=lists_rules)
+        key = find_encryption_key(peer, peer.full_address(name)) if name in lists else None
         previous = state.get(stamp_keys[name])
         epoch = find_epoch(peer, peer.full_address(name))
         context = (key, peer.signer.key, epoch, state.age_days // RESEND_DAYS)
@@ -300,8 +344,32 @@ def _share_changes(peer: LocalPeer, *, lists_rules: bool) -> None:
             state.put_all({stamp_keys[name]: current})
 
 
+def _select_for_machines(peer: LocalPeer, own_names: Sequence[str]) -> dict[str, list[Approval]]:
+    """Return the open approvals that each machine may decide, which for a member may be none."""
+    classifier = build_classifier(peer)
+    names = get_authorization(peer).active_members
+    lists: dict[str, list[Approval]] = {
+        name: [] for name in names if classifier.is_other_users_machine(name)
+    }
+    approvals = _list_shared_approvals(peer) if own_names or lists else []
+    for approval in (approval for approval in approvals if approval.approvers):
+        for name, selected in lists.items():
+            if approver := _find_approver(peer, approval, name):
+                selected.append(replace(restrict_to_approver(approval, approver), approvers=()))
+    informed = peer.home.state.list_suffixes(state_keys.SHARED_APPROVALS)
+    lists = {name: selected for name, selected in lists.items() if selected or name in informed}
+    return lists | dict.fromkeys(own_names, approvals)
+
+
+def _find_approver(peer: LocalPeer, approval: Approval, machine: str) -> str:
+    """Return the approver to whom another user's machine belongs, or ""."""
+    list_machines = build_classifier(peer).list_machines_of
+    return next((name for name in approval.approvers if machine in list_machines(name)), "")
+
+
 def _make_stamp(context: object, approval: Approval) -> str:
-    content = (context, approval.id, "" if has_rule_kind(approval) else approval.at, approval.notes)
+    at = "" if has_rule_kind(approval) else approval.at
+    content = (context, approval.id, at, approval.notes, *approval.approvers)
     return hashlib.sha256(ascii(content).encode()).hexdigest()[:16]
 
 
@@ -338,6 +406,7 @@ def _describe_approval(approval: Approval) -> OpenApproval:
         purpose=fit(approval.purpose),
         fields=json.dumps(approval.fields, ensure_ascii=False) if approval.fields else "",
         is_correctable=approval.is_correctable,
+        approvers=approval.approvers,
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
         notes=tuple(map(fit, approval.notes[: limits.evidence_max])),
     )
@@ -359,27 +428,51 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
     name = peer.short_name(item.head.author)
     key = peer.home.messages.get(item.id).key
     refusal = f"message {item.id[:8]} about approvals is refused: "
-    if audience != peer.address or not _is_own_machine(peer, name, key):
-        return refusal + f"{name} is not one of your machines"
+    is_own = _is_own_machine(peer, name, key)
+    if audience != peer.address or not (is_own or _is_other_machine(peer, name, key)):
+        return refusal + f"{name} is not a person's machine"
     if isinstance(item.body, UserDecision):
-        if not item.head.is_by_user:
-            return refusal + "only the user can decide"
-        _store_decision(peer, name, item.body)
+        person = (item.head.from_person if is_own else None) or ""
+        if not (
+            item.head.is_by_user or (person and replace(item.head, from_person=None).is_by_user)
+        ):
+            return refusal + "only a person can decide"
+        _store_decision(peer, name, person, item.body)
         return None
     assert isinstance(item.body, PendingApprovals)
     try:
         context = _build_context(peer, item.head.author, peer.address)
         plaintext = decrypt_pairwise_field(peer, context, item.body.ciphertext)
         if plaintext is not None:  # Otherwise the host sends it again for the new key.
-            _store_copies(peer, name, key, wire.validate(OpenApprovals, plaintext, "ASK-21"))
+            message = wire.validate(OpenApprovals, plaintext, "ASK-21")
+            if not (is_own or _is_about_own_call(peer, name, message)):
+                return refusal + f"{name} can ask you only about its own agents' calls"
+            _store_copies(peer, name, key, message, is_foreign=not is_own)
     except (RuleError, ValueError):
         return refusal + "it is damaged"
     return None
 
 
-def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenApprovals) -> None:
+def _is_about_own_call(peer: LocalPeer, host: str, message: OpenApprovals) -> bool:
+    new = message.new
+    is_call = new is None or (new.kind == "call" and _is_hosted_by(peer, new.agent, host))
+    return is_call and not message.lists_rules
+
+
+def _store_copies(
+    peer: LocalPeer, host: str, key: str | None, message: OpenApprovals, *, is_foreign: bool
+) -> None:
     store = peer.home[ApprovalStore]
     new = message.new
+    if new is not None and is_foreign:
+        # Another user's machine must neither displace a copy, nor pass for one of the user's.
+        is_taken = any(each.details.get("agent") != new.agent for each in store.select(id=new.id))
+        note = f"{new.agent} is not your agent; {host} asks you as one of its approvers"
+        new = (
+            None
+            if is_taken or new.id not in message.ids
+            else replace(new, approvers=(), lasting="", notes=(note, *new.notes))
+        )
     for copy in store.select(kind=REMOTE_KIND):
         is_replaced = new is not None and new.id == copy.id  # Its agent may have a new host.
         is_covered = copy.details["host"] == host and has_rule_kind(copy) == message.lists_rules
@@ -388,6 +481,7 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenAppr
     if new is not None and not store.select(id=new.id, state="open"):
         details = {name: getattr(new, name) for name in (*_DETAILS, "kind", "is_cut")}
         details |= {"host": host, "key": key, "fields": _decode_fields(new.fields)}
+        details |= {"approvers": list(new.approvers), "is_foreign": is_foreign}
         store.save(
             Approval(
                 new.id,
@@ -424,8 +518,9 @@ def _save_decisions(peer: LocalPeer, entries: Sequence[Row]) -> None:
     peer.home.state.put_all({state_keys.RECEIVED_DECISIONS: data})
 
 
-def _store_decision(peer: LocalPeer, name: str, decision: UserDecision) -> None:
-    _save_decisions(peer, [*_load_decisions(peer), {"from": name, "body": wire.dump(decision)}])
+def _store_decision(peer: LocalPeer, name: str, person: str, decision: UserDecision) -> None:
+    entry = {"from": name, "person": person, "body": wire.dump(decision)}
+    _save_decisions(peer, [*_load_decisions(peer), entry])
     peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
 
 
@@ -434,8 +529,9 @@ def apply_received_decisions(peer: LocalPeer) -> None:
     entries = [] if get_agent_name(peer.caller) else _load_decisions(peer)
     for index, entry in enumerate(entries):
         decision = wire.trusted(UserDecision, entry["body"])
+        person = entry.get("person", "")
         with lock_decisions(peer):
-            if approval := _find_subject(peer, decision):
+            if approval := _find_subject(peer, decision, entry["from"], person):
                 with peer.home.transaction():  # After a kill, it is not reported as too late.
                     marks = {"is_begun": True, "is_rule": has_rule_kind(approval)}
                     _save_decisions(peer, [entry | marks, *entries[index + 1 :]])
@@ -447,10 +543,16 @@ def apply_received_decisions(peer: LocalPeer) -> None:
         with peer.home.transaction():
             _save_decisions(peer, entries[index + 1 :])
             if report.text:
-                send_update(peer, peer.full_address(entry["from"]), Note(text=report.text))
+                send_update(
+                    peer, peer.full_address(entry["from"]), Note(text=report.text), to_person=person
+                )
             if report.is_failure:  # That machine gets all copies again, which corrects them.
                 peer.home.state.put(state_keys.SHARED_APPROVALS[entry["from"]], "outdated")
-            if report.is_failure and not decision.is_approved:
+            if (
+                report.is_failure
+                and not decision.is_approved
+                and entry["from"] in list_own_machines(peer)
+            ):
                 peer.home.state.put(state_keys.SHARED_RULES[entry["from"]], "outdated")
             if report.text:
                 request_rule_update(peer)
@@ -470,11 +572,28 @@ def _is_about(decision: UserDecision, approval: Approval) -> bool:
     return not decision.is_approved if has_rule_kind(approval) else approval.at == decision.asked_at
 
 
-def _find_subject(peer: LocalPeer, decision: UserDecision) -> Approval | None:
-    """Return the open approval or the rule on this machine that a decision is about."""
+def _find_subject(
+    peer: LocalPeer, decision: UserDecision, machine: str, person: str
+) -> Approval | None:
+    """Return the open approval or the rule that a decision is about, if its maker may decide it.
+
+    Args:
+        peer: The host.
+        decision: The decision.
+        machine: The short name of the machine that has signed it.
+        person: The invited person for whom one of the user's machines has signed it, or "".
+    """
     rules = () if decision.is_approved else load_kind(peer, RULE_KIND).list_approvals()
     candidates = [*_list_shared_approvals(peer), *rules]
-    return next((each for each in candidates if _is_about(decision, each)), None)
+    approval = next((each for each in candidates if _is_about(decision, each)), None)
+    is_own = machine in (peer.name, *list_own_machines(peer))
+    if approval is None or (is_own and not person):
+        return approval
+    approver = person if is_own else _find_approver(peer, approval, machine)
+    invitation = load_people(peer).get(person)
+    if approver not in approval.approvers or (invitation and invitation.state == "removed"):
+        return None
+    return replace(approval, decided_by=approver)
 
 
 def _try_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> _Report:

@@ -30,7 +30,7 @@ def begin_send(
     """Look up some items in the journal of the calling turn, if the caller is one."""
     if (journal := get_turn_journal(peer)) is None:
         return None
-    targets = [(recipient.address, format_recipient(peer, recipient)) for recipient in recipients]
+    targets = [(each.person or each.address, format_recipient(peer, each)) for each in recipients]
     if terms:  # The same text under other conditions is another request.
         targets = [(to, f"{label} {terms.after} {terms.is_offer}") for to, label in targets]
     return journal.begin_send(peer, targets, bodies, re, files)

@@ -28,6 +28,7 @@ class SenderFields(NamedTuple):
     repository: str | None = None
     wake_depth: int | None = None
     agent: str | None = None
+    from_person: str | None = None
 
 
 class Routing(NamedTuple):

@@ -33,7 +33,16 @@ REPLY_KINDS = ("note", "question", "answer")
 _STEWARD = "steward"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
-_SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth", "is_interim")
+_SESSION_FIELDS = (
+    "agent",
+    "to_session",
+    "from_session",
+    "repository",
+    "wake_depth",
+    "is_interim",
+    "from_person",
+    "to_person",
+)
 _ACTION_FIELDS = tuple(MessageAction.__annotations__)
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
@@ -269,7 +278,9 @@ class Mailbox:
         body = _select_known_fields(kind, value.get("body")) if understood else {}
         key_trust = self.get_key_trust(stored.author, stored.key)
         trust = "own" if stored.is_local or stored.is_internal else key_trust
-        is_by_user = not (stored.auto or value.get("agent") or value.get("from_session"))
+        is_by_user = not (
+            stored.auto or any(map(value.get, ("agent", "from_session", "from_person")))
+        )
         actions, omitted_actions = self._read_actions(stored, value.get("actions"), trust)
         return Message(
             id=stored.id,

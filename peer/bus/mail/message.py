@@ -77,8 +77,8 @@ class Message(JsonModel):
         understood: Whether this version could decode the body.
         attachments: One row per file, with `name`, `size` in bytes and `sha256`.
         details: Optional fields such as `topics` or `severity`. JSON output merges them with the
-            rest. `agent`, `to_session`, `from_session` and `repository` are the sender's claims,
-            and `session` is the local session that the message is assigned to.
+            rest. `agent`, `to_session`, `from_session`, `to_person`, `from_person` and `repository`
+            are the sender's claims. `session` is the local session that it is assigned to.
         actions: The changing calls that the sending agent's host reports, oldest first.
         omitted_actions: The number of further ones that did not fit into the message.
     """
@@ -128,14 +128,16 @@ class Message(JsonModel):
 
     @property
     def sender_label(self) -> str:
-        """The sender as `PEER` or `PEER/AGENT`, with a mark if only a bridge vouches for it."""
+        """The sender as `PEER`, `PEER/AGENT` or `PERSON (via PEER)`, and any unverified mark."""
         name = format_author(self.sender, self.details.get("agent"))
+        if person := self.details.get("from_person"):
+            name = f"{person} (via {name})"
         return f"{name} (unverified)" if self.details.get("unverified") else name
 
     @property
     def is_by_local_user(self) -> bool:
         """Whether the local peer wrote it, and not through one of its agents."""
-        return self.trust == "own" and "agent" not in self.details
+        return self.trust == "own" and self.details.keys().isdisjoint(["agent", "from_person"])
 
     @property
     def redirected_from(self) -> str | None:

@@ -1,4 +1,4 @@
-"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM` or `PEER/SESSION`.
+"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM`, `PEER/SESSION` or a person.
 
 `MailHooks` resolves the names of local sessions, which take precedence over those of members. An
 agent reaches its user under the name of their peer.
@@ -12,11 +12,13 @@ from contextlib import suppress
 
 from peer.bus.mail.hooks import MailHooks, get_routing
 from peer.bus.mail.sender import load_readable_head
+from peer.home.agent_facts import list_named_people
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import Authorization
+from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
@@ -31,10 +33,12 @@ class Recipient:
     Attributes:
         address: A peer's full address, or `all`. The sender's own stands for its home.
         session: The name of the session that should receive the message, or None.
+        person: The invited person for whom it is meant, or None.
     """
 
     address: str
     session: str | None = None
+    person: str | None = None
 
 
 def is_own_address(peer: LocalPeer, text: str) -> bool:
@@ -50,7 +54,7 @@ def _resolve_local_session(peer: LocalPeer, text: str) -> str | None:
 
 def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
     """Format a recipient as `PEER` or `PEER/SESSION`, without the local cluster."""
-    name = peer.short_name(recipient.address)
+    name = recipient.person or peer.short_name(recipient.address)
     return f"{name}/{recipient.session}" if recipient.session else name
 
 
@@ -137,6 +141,13 @@ def _get_advice(peer: LocalPeer, address: str) -> str | None:
 def _resolve_text(
     peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
 ) -> Recipient:
+    if parent and parent.from_person and text in (parent.author, parent.from_person):
+        if not parent.is_local:  # The reply is for the person, and not for the signer's user.
+            return Recipient(
+                resolve_recipient(peer, authorization, parent.author), person=parent.from_person
+            )
+    if authorization.find_member(text) is None and text in list_named_people(peer.home):
+        return _resolve_person(peer, authorization, text)
     name, slash, session = text.partition("/")
     if slash:
         if name == ALL:
@@ -164,6 +175,18 @@ def _resolve_text(
     # The author chose the session's name, which the caller would see as the recipient.
     is_shown = not is_hidden_from_caller(peer, parent.author, item_id=parent.id)
     return Recipient(parent.author, head.from_session if head and is_shown else None)
+
+
+def _resolve_person(agent: LocalPeer, authorization: Authorization, name: str) -> Recipient:
+    """Address a person whom an agent names through its host, which sends the message on."""
+    from peer.trust.people import list_joined  # Few messages need it.
+
+    address = agent.full_address(authorization.get_host(agent.name))
+    with open_home_peer(agent, address) as host:
+        if host is None or all(person.name != name for person in list_joined(host)):
+            remedy = f"the owner can invite them with `peer channel invite {name}`"
+            raise NotFoundError(f"{name} is not in the chat, so nothing was sent", remedy)
+    return Recipient(address, person=name)
 
 
 def _validate_session_name(text: str) -> str:

@@ -212,6 +212,7 @@ class ItemOptions:
         priority: From 0 (most urgent) to 4.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         to_session: The recipient's session that should receive them.
+        to_person: The invited person for whom they are meant.
         sender: The sending session, its repository and its wake depth.
         restriction: Their readers, if they are published for fewer than all members.
         is_interim: Whether their author is still working on the request that they reply to.
@@ -225,6 +226,7 @@ class ItemOptions:
     files: tuple[Attachment, ...] = ()
     depth: int = 0
     to_session: str | None = None
+    to_person: str | None = None
     sender: SenderFields = SenderFields()
     restriction: Restriction | None = None
     is_interim: bool = False
@@ -277,6 +279,8 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         private_data=hash_private_data(load_rights(peer.home, Guard.PRIVATE_DATA)),
         is_exported=decide_export(peer, body, options.re) or None,
         actions=options.actions,
+        from_person=options.sender.from_person,
+        to_person=options.to_person,
     )
 
 
@@ -346,6 +350,7 @@ def send_items(
     in_transaction: Callable[[], None] | None = None,
     record_ids: _RecordIds | None = None,
     terms: Terms | None = None,
+    from_person: str = "",
 ) -> Sent:
     """Send each body to each recipient, or queue it if the shared folder is unavailable.
 
@@ -367,6 +372,7 @@ def send_items(
         in_transaction: A callback to run in the transaction that stores the items.
         record_ids: Another such callback, which gets the ids of the items once they are stored.
         terms: The conditions of questions that are only stored, and assigned later.
+        from_person: The invited person for whom this machine signs the items, if any.
 
     Raises:
         NotFoundError: A recipient, or a session of the local peer, is unknown.
@@ -402,7 +408,7 @@ def send_items(
                 priority=2 if priority is None else priority,
                 files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
-                sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
+                sender=_choose_sender(peer, depth, from_person, is_message=is_message),
                 is_interim=bool(is_interim),
                 actions=actions,
             )
@@ -427,6 +433,11 @@ def send_items(
         )
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
+
+
+def _choose_sender(peer: LocalPeer, depth: int, person: str, *, is_message: bool) -> SenderFields:
+    sender = SenderFields() if depth else describe_sender(peer, is_message=is_message)
+    return sender._replace(from_person=person or None)
 
 
 def _apply_action(options: ItemOptions, action: SendAction, priority: int | None) -> ItemOptions:
@@ -582,7 +593,9 @@ def _compose_all(
         for body in bodies if recipient.address == peer.address else ():
             if not isinstance(body, _MESSAGE_BODIES):
                 raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
-        addressed = replace(options, to_session=recipient.session) if recipient.session else options
+        addressed = options
+        if recipient.session or recipient.person:
+            addressed = replace(options, to_session=recipient.session, to_person=recipient.person)
         is_public = not encrypt and recipient.address != peer.address
         screened = screen_bodies(
             peer, bodies, is_automatic=options.depth > 0, is_public=is_public, detector=detector
@@ -639,7 +652,7 @@ def _send_composed(
         state = "delivered"
     return Sent(
         tuple(item.id for item in all_items),
-        tuple(peer.short_name(recipient.address) for recipient in composed_by_recipient),
+        tuple(each.person or peer.short_name(each.address) for each in composed_by_recipient),
         state,
         waiting=held_ids,
         warnings=warnings,

@@ -32,6 +32,7 @@ def send_update(
     files: tuple[Attachment, ...] = (),
     *,
     may_wait: bool = False,
+    to_person: str = "",
 ) -> None:
     """Queue a message for another peer, or hold it if policy requires approval.
 
@@ -44,8 +45,9 @@ def send_update(
         priority: From 0 (most urgent) to 4. Only messages of equal priority keep their order.
         files: Attachments that have already been stored.
         may_wait: Whether the message is not worth a push of its own.
+        to_person: The invited person for whom it is meant, if any.
     """
-    item = compose_automatic(peer, body, priority, files)
+    item = compose_automatic(peer, body, priority, files, to_person)
     # On a steward's peer, an agent's tasks were checked when it submitted them.
     decision = charter_rules.evaluate_policy(peer, body.kind, to, by_user=True)
     if decision.verdict != "approve":

@@ -21,7 +21,7 @@ from peer.home.storage import state_keys
 from peer.home.text import JsonModel, Row, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.policy import Action, build_classifier, is_allowed, is_for_steward_only, show
+from peer.trust.policy import Action, Party, build_classifier, is_allowed, is_for_steward_only, show
 from soma_protocol import canonical, limits
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness
@@ -100,6 +100,8 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
     reports = []
     for address in sent.addresses if sent.state == "delivered" else ():
         name, _, session = address.partition("/")
+        if build_classifier(peer).classify(name) is Party.PERSON:  # A person is not woken.
+            continue
         is_for_agent = session or not is_reply or get_authorization(peer).get_host(name)
         if is_for_agent and (report := explain_recipient(peer, name, session)):
             reports.append(report)
@@ -127,6 +129,14 @@ def explain_recipient(peer: LocalPeer, name: str, to_session: str) -> NotWoken |
     return NotWoken(name, reason) if reason else None
 
 
+def _is_named_by(peer: LocalPeer, name: str) -> bool:
+    """Return whether another owner's agent announces that the local user may ask it."""
+    if is_agent_home(peer.home) or not get_authorization(peer).get_host(name):
+        return False
+    names = {peer.name, *build_classifier(peer).list_users(peer.name)}
+    return not names.isdisjoint(_read_agent_status(peer, name).get("people") or ())
+
+
 def _read_agent_status(peer: LocalPeer, name: str) -> Row:
     """Return the fields of an agent's latest `AgentStatus`, or none if it cannot be read."""
     with open_home_peer(peer, peer.full_address(name)) as agent:
@@ -151,7 +161,9 @@ def predict_reason(peer: LocalPeer, name: str, to_session: str) -> str | None:
     if name == ALL or (name == peer.name and not to_session):  # The latter is for the user.
         return None
     # Relations are symmetric. Whether the recipient has muted this peer is its secret.
-    if not is_allowed(Action.WAKE, [build_classifier(peer).get_relation(name)]):
+    if not is_allowed(
+        Action.WAKE, [build_classifier(peer).get_relation(name)]
+    ) and not _is_named_by(peer, name):
         return "untrusted"
     address = peer.full_address(name)
     if all(is_for_steward_only(peer, peer.address, address, kind) for kind in ("note", "question")):

@@ -687,7 +687,8 @@ CREATE TABLE call (
     headers           TEXT NOT NULL DEFAULT '',
     uploads           TEXT NOT NULL DEFAULT '',
     reply_parts       TEXT NOT NULL DEFAULT '',
-    shown_until       INTEGER NOT NULL DEFAULT 0
+    shown_until       INTEGER NOT NULL DEFAULT 0,
+    decided_by        TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX call_changed ON call (changed_at);
 CREATE INDEX call_journal ON call (journal_id);

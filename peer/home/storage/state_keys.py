@@ -72,6 +72,7 @@ SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad, signer
 APPROVAL_SALT = TextKey("approval_salt")  # A secret that keeps the IDs of approvals unpredictable.
 
 # Owned by peer.bus.mail.approvals.
+PEOPLE = KeyFamily(TextKey, "people")  # By machine: its invitations to the chat, as JSON.
 SHARED_APPROVALS = KeyFamily(TextKey, "shared_approvals")  # By machine: the stamps of those it has.
 SHARED_RULES = KeyFamily(TextKey, "shared_rules")  # Likewise.
 RULES_VERSION = IntKey("rules_version")  # It grows when the rules of a host's agents may change.

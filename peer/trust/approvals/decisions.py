@@ -129,6 +129,8 @@ def check_decision(
         raise UsageError(approval.obstacle)
     if always and not (approve and approval.details.get("lasting")):
         raise UsageError("this approval does not offer --always; leave that out")
+    if always and approval.decided_by:
+        raise UsageError("only the agent's owner can add a rule", "approve it once")
     if not approve and options != NO_OPTIONS:
         raise UsageError("a denial changes no field", "approve it, or leave out the changes")
     check_options(approval, options, always=always)

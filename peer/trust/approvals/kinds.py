@@ -251,6 +251,16 @@ def format_id(approval: Approval) -> str:
     return approval.id[:ID_CHARS]
 
 
+def restrict_to_approver(approval: Approval, name: str) -> Approval:
+    """Return an approval as one of its approvers sees it (PEOPLE-4).
+
+    It offers no rule, and quotes no message of another requester. A routine's title has a space.
+    """
+    may_read_title = approval.requester == name or " " in approval.requester
+    title = approval.request_title if may_read_title else ""
+    return replace(approval, request_title=title, details=approval.details | {"lasting": ""})
+
+
 def has_rule_kind(approval: Approval) -> bool:
     """Return whether an approval is about a rule, here or on another host, in any state."""
     kind = approval.details.get("kind") if approval.kind == REMOTE_KIND else approval.kind

@@ -65,6 +65,8 @@ class Approval(JsonModel):
         purpose: The agent's own reason for asking, or "". It is untrusted.
         fields: The decoded JSON value of each field of a call, by its name. They are untrusted.
         is_correctable: Whether the user may change the fields.
+        approvers: The names of the people who may decide it once, besides the owner.
+        decided_by: The name of the one who decides it, or "" for the owner.
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
         message_id: The ID of the message with which a steward's mailbox was asked, if any.
@@ -95,6 +97,8 @@ class Approval(JsonModel):
     purpose: str = ""
     fields: Row = field(default_factory=dict)
     is_correctable: bool = False
+    approvers: tuple[str, ...] = ()
+    decided_by: str = ""
 
 
 class ApprovalStore(Store):

@@ -177,7 +177,11 @@ def _send_escalation(
 
 
 def compose_automatic(
-    peer: LocalPeer, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
+    peer: LocalPeer,
+    body: Body,
+    priority: int = 1,
+    attachments: tuple[Attachment, ...] = (),
+    to_person: str = "",
 ) -> Item:
     """Build a system-generated message that is not a reply to any other message.
 
@@ -187,6 +191,7 @@ def compose_automatic(
         priority: The delivery priority. The default, meant for messages to stewards, is above that
             of ordinary items.
         attachments: The files that the item refers to.
+        to_person: The invited person for whom it is meant, if any.
     """
     head = ItemHead(
         author=peer.address,
@@ -196,5 +201,6 @@ def compose_automatic(
         auto=True,
         priority=priority,
         attachments=attachments,
+        to_person=to_person or None,
     )
     return build_item(head, screen_body(peer, body, is_automatic=True))

@@ -81,6 +81,30 @@ class StoredMessage:
         return str(canonical.decode(self.data).get("agent") or "") if self.has_content else ""
 
     @property
+    def from_person(self) -> str:
+        """The invited person for whom its author claims to have signed it, or ""."""
+        return self._read_person("from_person")
+
+    @property
+    def to_person(self) -> str:
+        """The invited person for whom it is meant, or ""."""
+        return self._read_person("to_person")
+
+    def _read_person(self, field: str) -> str:
+        has_field = b'_person":"' in self.data and self.has_content  # Decoding is slow.
+        return str(canonical.decode(self.data).get(field) or "") if has_field else ""
+
+    @property
+    def sender(self) -> str:
+        """The invited person who wrote it, or else its author. Only the latter has an `@`."""
+        return self.from_person or self.author
+
+    @property
+    def recipient(self) -> str:
+        """The invited person for whom it is meant, or else its audience."""
+        return self.to_person or self.audience
+
+    @property
     def is_restricted(self) -> bool:
         """Whether it is knowledge for some readers only, which travels in direct messages."""
         is_outside_feed = self.audience == "all" and self.row_id > 0 and self.seq is None
@@ -263,12 +287,20 @@ class MessageStore(Store):
             max_items,
         )
 
-    def list_exchanged(self, addresses: Sequence[str], max_items: int) -> list[StoredMessage]:
-        """Return the direct mail from and to some addresses, newest first."""
+    def list_exchanged(
+        self, addresses: Sequence[str], max_items: int, person: str = ""
+    ) -> list[StoredMessage]:
+        """Return the direct mail from and to some addresses, newest first.
+
+        It is either the mail of an invited `person`, or all that concerns no such person.
+        """
         return self._select_visible(
             "item.kind IN ('note', 'question', 'answer', 'alert') AND item.audience <> 'all'"
+            " AND (instr(item.data, ?) > 0) = ?"
             " AND CASE WHEN item.is_local THEN item.audience ELSE item.author END"
             f" IN ({', '.join('?' * len(addresses))}) ORDER BY item.row_id DESC LIMIT ?",
+            (f'_person":"{person}"' if person else '_person":"').encode(),
+            bool(person),
             *addresses,
             max_items,
         )
