@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from peer.channels.approval_messages import format_approval
 from peer.channels.bots.base import Bot, MessagePart, OutgoingFile, OutgoingMessage
-from peer.channels.bots.markup import parse_markdown
 from peer.channels.notification import Notification
 from peer.home.sanitize import sanitize_text
 from peer.home.text import one_line
@@ -26,6 +25,7 @@ _TAG = re.compile(
 )
 _APPROVAL_TAG = re.compile(r"\[approval(?: for [\w.-]+)?\](?: (?P<id>[a-z2-7]{8}))?")
 _DIALOG_TAG = re.compile(r"\[deciding(?: (?P<id>[a-z2-7]{8}))?(?: field (?P<field>\w{8}))?\]")
+_TAG_LIKE_LINE = re.compile(r"(?m)^(?:[^\w\n]|_)*\[(?![^\[\]\n]{1,200}\]\(https?://)[^\]]{2}")
 
 
 class Reference(NamedTuple):
@@ -88,13 +88,13 @@ def format_notification(bot: Bot, notification: Notification) -> list[MessagePar
 
 
 def _format_agent_text(tag: str, text: str) -> OutgoingMessage:
-    """Render an agent's Markdown. A text that resembles a tag stays a quotation."""
+    """Show an agent's text as it was written. A text that resembles a tag stays a quotation."""
     heading, *rows = text.split("\n")
     body = "\n".join(row[2:] for row in rows)
     is_quotation = len(heading) <= _MAX_HEADING_CHARS and all(row[:1] == "|" for row in rows)
-    if not is_quotation or re.search(r"(?m)^[^\w\n]*\[[^\]]{2}", parse_markdown(body).text):
+    if not is_quotation or _TAG_LIKE_LINE.search(body):
         return OutgoingMessage(text, header=tag)
-    return OutgoingMessage(body, header=f"{tag} {heading}", is_markdown=True)
+    return OutgoingMessage(body, header=f"{tag} {heading}")
 
 
 def _attach_files(bot: Bot, message: OutgoingMessage, source: Notification) -> OutgoingMessage:

@@ -30,6 +30,7 @@ class Draft(NamedTuple):
         reply_to: The start of the ID of the message that it replies to, if any.
         failure_count: The number of failed attempts to send it.
         is_follow_up: Whether the previous message had the same recipient.
+        quote: The passage to which it refers.
     """
 
     id: str
@@ -41,6 +42,7 @@ class Draft(NamedTuple):
     reply_to: str
     failure_count: int = 0
     is_follow_up: bool = False
+    quote: str = ""
 
 
 class Progress(NamedTuple):

@@ -125,6 +125,7 @@ def send_to_agent(
     name: str,
     text: str,
     *,
+    quote: str = "",
     attachments: Sequence[AttachmentSource] = (),
     reply_to: str = "",
     may_answer: bool = True,
@@ -138,6 +139,7 @@ def send_to_agent(
         host: The peer of the user's machine.
         name: The agent's name.
         text: The message.
+        quote: A passage to which it refers. The agent gets it as data.
         attachments: Its files.
         reply_to: The start of the id of a request, or of one of its messages. The text joins it.
         may_answer: False leaves an open question open, as for a text that someone else wrote.
@@ -156,7 +158,9 @@ def send_to_agent(
     is_answer = parent is not None and _awaits_answer(host, name, parent)
     if is_answer and not may_answer:
         parent, is_answer = None, False
-    body: Body = Answer(text=text) if is_answer else Question(text=text, is_chat=True)
+    body: Body = Question(text=text, quote=quote or None, is_chat=True)
+    if is_answer:
+        body = Answer(text=text, quote=quote or None)
 
     def commit() -> None:
         if parent and (reply_to or is_answer) and (stored := find_message(host, parent.id)):

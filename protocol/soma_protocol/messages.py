@@ -91,6 +91,7 @@ class Question:
         is_chat: Whether it continues a chat, so that it may steer a running turn (CAUSE-30).
         goal: The id of the charter's goal that it serves.
         parent: The id of the author's request for which it is asked.
+        quote: A passage to which the text refers. It lacks the author's authority (PHONE-9).
     """
 
     kind: ClassVar[str] = "question"
@@ -104,6 +105,7 @@ class Question:
     is_chat: bool | None = None
     goal: Word | None = None
     parent: ItemId | None = None
+    quote: Text | None = None
 
 
 @record(kw_only=True)
@@ -125,11 +127,17 @@ class Research:
 
 @record(kw_only=True)
 class Answer:
-    """The body of a reply to a question. `insights` are the ids of the insights that support it."""
+    """The body of a reply to a question.
+
+    Attributes:
+        insights: The ids of the insights that support it.
+        quote: A passage to which the text refers, as in `Question`.
+    """
 
     kind: ClassVar[str] = "answer"
     text: Text
     insights: InsightIds = ()
+    quote: Text | None = None
 
 
 @record(kw_only=True)

@@ -460,6 +460,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
                 history=history,
                 omitted_history=len(earlier) - len(history),
                 attachments=paths or (),
+                quote=fields["body"].get("quote") or "",
             )
         )
     return tuple(messages)

@@ -107,6 +107,7 @@ class TurnMessage(JsonModel):
             and its attachments are the reply's files.
         mail: For the event of a routine that watches a mailbox, that mail. Its `history` is the
             briefing's `mail_history`.
+        quote: The passage that the sender has quoted in a chat, which is only data.
     """
 
     id: str
@@ -122,6 +123,7 @@ class TurnMessage(JsonModel):
     attachments: Sequence[str] = ()
     call: TurnCall | None = None
     mail: TurnMail | None = None
+    quote: str = ""
 
     @classmethod
     def from_row(cls, row: Row) -> Self:

@@ -3,8 +3,8 @@
 Modules:
     base        The interface, and the division of a message into parts.
     accounts    The bots in the settings, and `open_bot`.
-    markup      Markdown as text with styles, which each service renders in its own way.
-    telegram    Telegram, through its Bot API.
+    markup      Text with styles, which each service renders in its own way.
+    telegram    Telegram, through its Bot API, with its entities in `telegram_markup`.
     discord     Discord, through discord.py, with its escapes in `discord_markup`.
 
 Each service passes `tests/channels/bots/test_contract.py`.

@@ -15,13 +15,13 @@ from __future__ import annotations
 import hashlib
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import ClassVar, NamedTuple, Self
 
-from peer.channels.bots.markup import Span, StyledText, count_units, join_texts, parse_markdown
+from peer.channels.bots.markup import Span, StyledText, count_units, join_texts
 from peer.channels.wire import BotAccount
 from peer.home.http import HttpConnectionError, HttpRequestError, send_request
 from soma_protocol.errors import SomaError
@@ -76,14 +76,13 @@ class OutgoingMessage(NamedTuple):
     """A message for the user, of any length. It has no mentions and no link previews.
 
     Attributes:
-        text: The text, which is shown literally unless `is_markdown` is set.
+        text: The text, which is shown literally.
         files: Files to send after the text. A note replaces one that the service would not take.
         buttons: At most `MAX_BUTTONS`. They follow the last part, when all else has arrived.
         header: A literal line of at most `MAX_HEADER_CHARS` that starts every part, so that
             `Event.replied_text` starts with it whichever part the user replies to.
-        is_markdown: Whether to render the text. A link still shows its address.
         footer: Literal lines below the text.
-        spans: The styles of a literal text.
+        spans: The styles of the text.
         is_numbered: Whether the header of each of several parts has its number, so that the last
             cannot pass for the whole. The rest of a divided line is then marked, too.
     """
@@ -92,7 +91,6 @@ class OutgoingMessage(NamedTuple):
     files: Sequence[OutgoingFile] = ()
     buttons: Sequence[Button] = ()
     header: str = ""
-    is_markdown: bool = False
     footer: str = ""
     spans: Sequence[Span] = ()
     is_numbered: bool = False
@@ -127,6 +125,8 @@ class Event(NamedTuple):
         id: An ID that is unique among all bots, and the same when the event is repeated.
         cursor: The cursor to store once the event is handled.
         text: The text or the caption.
+        marked_text: If the service sends styles apart from `text`, that text with their marks.
+        quote: The passage that the user has quoted, or else all of the message replied to.
         is_forwarded: Whether someone other than the user wrote the text and the files.
         replied_text: The text of this bot's message to which the user replied.
         files: The attached files.
@@ -138,6 +138,8 @@ class Event(NamedTuple):
     id: str
     cursor: str
     text: str = ""
+    marked_text: str = ""
+    quote: str = ""
     is_forwarded: bool = False
     replied_text: str = ""
     files: Sequence[IncomingFile] = ()
@@ -207,8 +209,6 @@ class Bot(ABC):
             raise ValueError("the header or the buttons of a message exceed their limits")
         header = StyledText(message.header)
         body = StyledText(message.text, tuple(message.spans))
-        if message.is_markdown:
-            body = parse_markdown(message.text)
         if message.footer:
             body = body.add_line(StyledText(message.footer))
         # An override of the direction would show an address or an amount backwards.
@@ -372,6 +372,11 @@ class Bot(ABC):
     def _hash(self, text: str) -> str:
         key = ascii((self.account.service, self.account.bot_id, text))
         return hashlib.sha256(key.encode()).hexdigest()[:12]
+
+
+def format_quote(text: str, file_names: Iterable[str]) -> str:
+    """Return the `Event.quote` for a whole message, whose files are only named."""
+    return "\n".join(filter(None, [text, *(f"(file: {name})" for name in file_names)]))
 
 
 def clean_file_name(name: str) -> str:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import io
 import logging
+import re
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
@@ -40,6 +41,7 @@ from peer.channels.bots.base import (
     PrivateMessage,
     SendError,
     clean_file_name,
+    format_quote,
 )
 from peer.channels.bots.discord_markup import format_content, restore_text
 from peer.channels.bots.markup import StyledText, count_units
@@ -260,7 +262,7 @@ class DiscordBot(Bot):
             return event
         sources: list[discord.Message | discord.MessageSnapshot] = [message]
         sources += message.message_snapshots
-        text = "\n".join(source.content for source in sources if source.content)
+        text = "\n".join(filter(None, map(_name_mentions, sources)))
         files = tuple(
             IncomingFile(clean_file_name(file.filename), file.size, file.url)
             for source in sources
@@ -270,7 +272,10 @@ class DiscordBot(Bot):
             return event._replace(refusal=UNUSABLE_MESSAGE)
         original = message.reference and message.reference.resolved
         if isinstance(original, discord.Message) and original.author.id == bot_id:
-            event = event._replace(replied_text=restore_text(original.content))
+            replied_text = restore_text(original.content)
+            event = event._replace(replied_text=replied_text, quote=replied_text)
+        elif isinstance(original, discord.Message):
+            event = event._replace(quote=_quote_message(original))
         return event._replace(text=text, files=files, is_forwarded=len(sources) > 1)
 
     async def _open_gateway(self, client: _Client) -> None:
@@ -323,6 +328,19 @@ class DiscordBot(Bot):
             raise SendError(f"the server could not be reached ({type(error).__name__})") from None
         except (discord.DiscordException, LookupError, TypeError, ValueError):
             raise SendError("the server at discord.url did not answer like Discord") from None
+
+
+def _name_mentions(message: discord.Message | discord.MessageSnapshot) -> str:
+    """Return a message's text with each known user's name, where the app has put an ID."""
+    users = message.mentions if isinstance(message, discord.Message) else ()
+    names = {str(user.id): f"@{user.name}" for user in users}
+    return re.sub(r"<@!?(\d+)>", lambda match: names.get(match[1], match[0]), message.content)
+
+
+def _quote_message(message: discord.Message) -> str:
+    sources: list[discord.Message | discord.MessageSnapshot] = [message, *message.message_snapshots]
+    names = [file.filename for source in sources for file in source.attachments]
+    return format_quote("\n".join(filter(None, map(_name_mentions, sources))), names)
 
 
 def _route_menu(client: _Client, method: str) -> Route:

@@ -6,7 +6,6 @@ import re
 
 from peer.channels.bots.markup import Style, StyledText
 
-_MARKS = {"bold": "**", "italic": "*", "strikethrough": "~~"}
 # An app does not unescape inside a link, and shows it normalized. Only a plain address therefore
 # stays a link, between < and >. In any other, the escaped colon keeps it from being one.
 _LINK = r"https?://(?!\S{0,500}(?:/\.|%))[A-Za-z0-9./?=&#+:_-]{1,500}[A-Za-z0-9/]"
@@ -37,8 +36,8 @@ def _escape(text: str) -> str:
 
 
 def _mark(text: str, style: Style) -> str:
-    if mark := _MARKS.get(style):
-        return f"{mark}{_escape(text)}{mark}"
+    if style == "bold":
+        return f"**{_escape(text)}**"
     if "`" in text or "](" in text:  # Code has no escapes, so this could end it or mask a link.
         return _escape(text)
-    return f"```\n{text}\n```" if style == "pre" else f"`{text}`"
+    return f"```\n{text}\n```"

@@ -1,36 +1,16 @@
-"""Turn Markdown into text with styles, and divide such a text into messages.
+"""Hold a text with styles, and divide it into messages.
 
-No style hides anything: a link is followed by its address, and HTML stays as it was written. A
-table becomes a list of rows, since a phone is too narrow for columns.
+Only the program sets styles. An agent's text is never parsed as Markdown, because no parser can
+tell a mark from a character that matters, as in `20*30*40` or `__init__.py`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
-from html import unescape
-from typing import TYPE_CHECKING, Literal, NamedTuple
-from urllib.parse import unquote
+from typing import Literal, NamedTuple
 
-from peer.home.text import may_have_huge_table
-
-if TYPE_CHECKING:
-    from markdown_it.tree import SyntaxTreeNode
-
-Style = Literal["bold", "italic", "strikethrough", "code", "pre"]
-_STYLES: dict[str, Style] = {
-    "heading": "bold",
-    "strong": "bold",
-    "em": "italic",
-    "s": "strikethrough",
-    "code_inline": "code",
-    "code_block": "pre",
-    "fence": "pre",
-}
-_MAX_NESTING = 20
-_MAX_TABLE_GROWTH = 5  # The factor by which repeated titles may lengthen a table.
+Style = Literal["bold", "pre"]
 
 
 class Span(NamedTuple):
@@ -90,34 +70,6 @@ def count_units(text: str) -> int:
     return len(text.encode("utf-16-le", "replace")) // 2
 
 
-def parse_markdown(source: str) -> StyledText:
-    """Render Markdown. A text that the parser cannot handle in full is returned as it is."""
-    with suppress(RecursionError, ValueError):  # Nesting in an image, or a very long entity.
-        if not may_have_huge_table(source):
-            return _parse_markdown(source)
-    return StyledText(source)
-
-
-def _parse_markdown(source: str) -> StyledText:
-    from markdown_it import MarkdownIt
-    from markdown_it.tree import SyntaxTreeNode
-
-    parser = MarkdownIt("commonmark", {"html": False, "maxNesting": _MAX_NESTING})
-    tokens = parser.enable(["table", "strikethrough"]).disable("reference").parse(source)
-    levels = (each.level for token in tokens for each in [token, *(token.children or ())])
-    if max(levels, default=0) >= _MAX_NESTING - 1:
-        return StyledText(source)
-    content = _render(SyntaxTreeNode(tokens))
-    languages = [token.info.partition(" ")[0] for token in tokens if token.type == "fence"]
-    shown = _count_letters("".join([content.text, *languages]))
-    is_complete = content.text.strip() and _count_letters(source) <= shown
-    return content if is_complete else StyledText(source)
-
-
-def _count_letters(text: str) -> Counter[str]:
-    return Counter(filter(str.isalnum, unescape(unquote(text))))
-
-
 def join_texts(pieces: Iterable[StyledText], separator: str = "") -> StyledText:
     """Concatenate texts with their styles, with a separator between those that are not empty."""
     text = ""
@@ -130,58 +82,3 @@ def join_texts(pieces: Iterable[StyledText], separator: str = "") -> StyledText:
         ]
         text += piece.text
     return StyledText(text, tuple(spans))
-
-
-def _render(node: SyntaxTreeNode) -> StyledText:
-    content = _render_content(node)
-    if content.text and (style := _STYLES.get(node.type)):
-        return StyledText(content.text, (Span(0, len(content.text), style),))
-    return content
-
-
-def _render_content(node: SyntaxTreeNode) -> StyledText:
-    children = map(_render, node.children)
-    match node.type:
-        case "root":
-            content = join_texts(children, "\n\n")
-        case "bullet_list" | "ordered_list":
-            content = join_texts(children, "\n")
-        case "list_item":
-            marker = "  " * (node.level // 2) + (f"{node.info}. " if node.info else "• ")
-            content = join_texts([StyledText(marker), join_texts(children, "\n")])
-        case "blockquote":
-            content = join_texts([StyledText("> "), join_texts(children, "\n> ")])
-        case "table":
-            content = _render_table(node)
-        case "link" | "image":
-            content = join_texts(children)
-            address = node.attrs.get("href") or node.attrs.get("src")
-            if address and address != content.text:
-                content = join_texts([content, StyledText(f"({address})")], " ")
-        case "softbreak" | "hardbreak":
-            content = StyledText("\n")
-        case "hr":
-            content = StyledText("———")
-        case _:
-            content = (
-                join_texts(children) if node.children else StyledText(node.content.rstrip("\n"))
-            )
-    return content
-
-
-def _render_table(table: SyntaxTreeNode) -> StyledText:
-    titles, *rows = (
-        [*map(_render, row.children)] for section in table.children for row in section.children
-    )
-    lengths = [sum(len(cell.text) for cell in row) for row in (titles, *rows)]
-    if not rows or lengths[0] * len(rows) > _MAX_TABLE_GROWTH * sum(lengths):
-        return join_texts((_join_cells(row) for row in (titles, *rows)), "\n")
-    lines = []
-    for row in rows:
-        cells = (join_texts(pair, ": ") for pair in zip(titles, row, strict=True) if pair[1].text)
-        lines.append(join_texts([StyledText("• "), join_texts(cells, "; ")]))
-    return join_texts(lines, "\n")
-
-
-def _join_cells(row: Iterable[StyledText]) -> StyledText:
-    return join_texts((cell if cell.text else StyledText("–") for cell in row), "; ")

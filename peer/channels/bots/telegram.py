@@ -30,8 +30,10 @@ from peer.channels.bots.base import (
     PrivateMessage,
     SendError,
     clean_file_name,
+    format_quote,
 )
 from peer.channels.bots.markup import count_units
+from peer.channels.bots.telegram_markup import insert_marks
 from peer.channels.wire import BotAccount
 from peer.home.clock import SystemClock, sleep_ms
 from peer.home.http import HttpRequestError, HttpResponse, send_request
@@ -201,9 +203,13 @@ class TelegramBot(Bot):
                 # An app that splits at a break drops the break.
                 is_full = count_units(_get_text(open_part, "text")) >= _SPLIT_UNITS
                 first = events.pop()
-                text = ("" if is_full else "\n").join(filter(None, [first.text, event.text]))
+                join = ("" if is_full else "\n").join
+                text = join(filter(None, [first.text, event.text]))
+                marked = join(filter(None, [first.marked_text, event.marked_text]))
                 files = (*first.files, *event.files)
-                event = first._replace(cursor=event.cursor, text=text, files=files)
+                event = first._replace(
+                    cursor=event.cursor, text=text, marked_text=marked, files=files
+                )
             events.append(event)
             open_part = message if (event.text or event.files) and _may_continue(message) else None
         return events, open_part
@@ -305,9 +311,20 @@ def _parse_message(event: Event, message: Json) -> Event:
     original = message.get("reply_to_message", {})
     if _get(original, "from", "is_bot") is True and _FOREIGN_MARKS.isdisjoint(original):
         replied_text = _get_text(original, "text") or _get_text(original, "caption")
-        event = event._replace(replied_text=replied_text)
+        event = event._replace(replied_text=replied_text, quote=replied_text)
+    else:
+        source = original or message.get("external_reply", {})
+        names = [file.name for file in _list_files(source)]
+        event = event._replace(quote=format_quote(_get_marked_text(source), names))
+    passage = _get_marked_text(message.get("quote")) or event.quote
+    event = event._replace(marked_text=_get_marked_text(message), quote=passage)
     is_forwarded = not _FOREIGN_MARKS.isdisjoint(message)
     return event._replace(text=text, files=files, is_forwarded=is_forwarded)
+
+
+def _get_marked_text(message: object) -> str:
+    text = _get_text(message, "text") or _get_text(message, "caption")
+    return insert_marks(text, _get(message, "entities") or _get(message, "caption_entities"))
 
 
 def _list_files(message: Json) -> tuple[IncomingFile, ...]:

@@ -6,6 +6,7 @@ Extensions add commands through operations and `ChatHooks.list_commands`. No com
 from __future__ import annotations
 
 import re
+from difflib import get_close_matches
 
 from peer.agents.status import AgentSummary, list_agents
 from peer.bus.mail.replies import send_reply
@@ -42,6 +43,7 @@ _OWN_COMMANDS = {
 _ALIASES = {"/start": "/help", "/approvals": "/approve", "/deny": "/approve"}
 _ACTIONS: dict[str, ControlAction] = {"/cancel": "cancel", "/pause": "pause", "/resume": "resume"}
 _COMMAND = re.compile(r"\s*(/\w+)(?:@\w+)?(?:\s+|$)(.*)", re.DOTALL)
+_MIN_COMMAND_SIMILARITY = 0.8
 _MAX_STATUS_ITEMS = 5
 _MAX_STATUS_LINE_CHARS = 160
 
@@ -54,11 +56,14 @@ def handle_message(chat: Chat, event: Event, outcome: Outcome) -> None:
     )
     if corrections.handle_text(chat, event, reference, outcome, is_command=is_command):
         return
+    # A command or an ID that was copied from a message may have brought its style along.
+    if not is_command or event.marked_text.split()[:2] == event.text.split()[:2]:
+        event = event._replace(text=event.marked_text or event.text)
     if event.is_forwarded:
         drafts.add_draft(chat, event, outcome, Reference(reference.agent))
         return
     match = _COMMAND.fullmatch(event.text) or _COMMAND.fullmatch(_expand(chat, event, reference))
-    if match is None:
+    if match is None or _is_path(match, reference):
         drafts.add_draft(chat, event, outcome, reference)
         return
     word = _ALIASES.get(match[1].lower(), match[1].lower())
@@ -75,6 +80,15 @@ def handle_message(chat: Chat, event: Event, outcome: Outcome) -> None:
         outcome.commit(rules.format_rules(chat, event.text.lower()))
     else:
         outcome.commit(format_reply(_run_command(chat, word, event, outcome)))
+
+
+def _is_path(match: re.Match[str], reference: Reference) -> bool:
+    """Return whether a text such as `/tmp is full` is neither a command nor a misspelt one."""
+    word = match[1].lower()
+    if word in _OWN_COMMANDS or not (match[2].strip() or reference.agent):
+        return False
+    commands = [*_list_usages(), *_ALIASES, *_list_operations()]
+    return not get_close_matches(word, commands, cutoff=_MIN_COMMAND_SIMILARITY)
 
 
 def _get_word(event: Event) -> str:
@@ -104,7 +118,7 @@ def _refuse_files(event: Event) -> None:
 def _write(chat: Chat, word: str, event: Event, outcome: Outcome) -> None:
     """Run `/ask` or `/reply`."""
     peer = chat.peer
-    target, text, *_ = *event.text.split(maxsplit=1), "", ""
+    target, text, *_ = *re.split(r"[^\S\n]*\n|\s+", event.text, maxsplit=1), ""
     target = target.lower().strip("@#:,")
     event = event._replace(text=text)
     has_content = bool(text or event.files)
@@ -128,7 +142,8 @@ def _write(chat: Chat, word: str, event: Event, outcome: Outcome) -> None:
     _refuse_files(event)
     queued = format_reply(f"To {author}: Queued.")
     sent = send_reply(peer, target, text, in_transaction=lambda: outcome.commit(queued))
-    outcome.commit(format_reply(f"To {author}: {describe_sent(peer, sent)}"))
+    omission = "" if event.quote in ("", event.replied_text) else "\nThe quote was left out."
+    outcome.commit(format_reply(f"To {author}: {describe_sent(peer, sent)}{omission}"))
 
 
 def _run_command(chat: Chat, word: str, event: Event, outcome: Outcome) -> str:
@@ -158,7 +173,8 @@ def _run_command(chat: Chat, word: str, event: Event, outcome: Outcome) -> str:
     if operation := _list_operations().get(word):
         text = f"{word} {event.text}"
         return operation_commands.run_operation(chat.peer, operation, text, event.id, mark_begun)
-    return ("" if word == "/help" else "There is no such command.\n\n") + _format_help()
+    refusal = "There is no such command. To send this to an agent, put /ask AGENT before it.\n\n"
+    return ("" if word == "/help" else refusal) + _format_help()
 
 
 def _is_task_id(chat: Chat, arguments: str) -> bool:

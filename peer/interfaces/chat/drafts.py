@@ -61,6 +61,8 @@ def add_draft(chat: Chat, event: Event, outcome: Outcome, reference: Reference) 
         agent,
         reference.message_id,
         is_follow_up=bool(agent) and agent == progress.agent,
+        # A turn shows the agent's own message to which the user replies.
+        quote="" if reference.message_id and event.quote == event.replied_text else event.quote,
     )
     drafts = [*progress.drafts, draft]
     if not agent:
@@ -143,11 +145,12 @@ def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:
             outcome.commit(format_reply(f"Discarded {subject}, because you chose no agent."))
         return
     try:
-        text, attachments = _build_content(chat, draft)
+        text, quote, attachments = _build_content(chat, draft)
         sent = send_to_agent(
             chat.peer,
             draft.agent,
             text,
+            quote=quote,
             attachments=attachments,
             reply_to=draft.reply_to,
             may_answer=not draft.is_forwarded,
@@ -171,16 +174,30 @@ def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:
         outcome.commit(format_reply(receipt, draft.agent))
 
 
-def _build_content(chat: Chat, draft: Draft) -> tuple[str, list[AttachmentSource]]:
-    """Download a draft's files, and return the text and the attachments of its message."""
-    files = [_wrap_file(file.name, chat.bot.download(file, MAX_FILE_BYTES)) for file in draft.files]
-    content = draft.text.encode(errors="replace")
+def _build_content(chat: Chat, draft: Draft) -> tuple[str, str, list[AttachmentSource]]:
+    """Download a draft's files, and return the text, the quote and the files of its message."""
+    files = [(file.name, chat.bot.download(file, MAX_FILE_BYTES)) for file in draft.files]
+    content, quote = (text.encode(errors="replace") for text in (draft.text, draft.quote))
     if draft.is_forwarded:
-        return _FORWARD_NOTICE, [_wrap_file("forwarded.txt", content), *files] if content else files
+        files = [("forwarded.txt", content), *files] if content else files
+        content = _FORWARD_NOTICE.encode()
+    elif not content and chat.bot.account.service == "discord" and _is_long_text(files):
+        content = files.pop()[1]
     if len(content) > _MAX_INLINE_BYTES:
-        files.append(_wrap_file("message.txt", content))
-        return "My message is long, so it is attached as message.txt.", files
-    return content.decode().strip() or "See the attachment.", files
+        files.append(("message.txt", content))
+        content = b"My message is long, so it is attached as message.txt."
+    if len(content) + len(quote) > _MAX_INLINE_BYTES:
+        files.append(("quote.txt", quote))
+        quote = b"The passage is attached as quote.txt."
+    text = content.decode() if content.decode().strip() else "See the attachment."
+    return text, quote.decode(), [_wrap_file(*file) for file in files]
+
+
+def _is_long_text(files: Sequence[tuple[str, bytes]]) -> bool:
+    """Return whether the files are the one into which Discord's apps turn a long text."""
+    if [name for name, _ in files] != ["message.txt"]:
+        return False
+    return files[0][1].decode(errors="replace").encode() == files[0][1]
 
 
 def _wrap_file(name: str, content: bytes) -> AttachmentSource:

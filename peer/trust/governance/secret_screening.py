@@ -27,7 +27,7 @@ from soma_protocol.records import replace
 
 BodyT = TypeVar("BodyT", bound=Body)
 
-_TEXT_FIELDS = ("text", "reason", "remedy", "value", "repository")
+_TEXT_FIELDS = ("text", "quote", "reason", "remedy", "value", "repository")
 _LIST_FIELDS = ("evidence", "lines", "topics", "goals")
 
 

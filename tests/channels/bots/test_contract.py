@@ -71,16 +71,6 @@ def test_a_literal_text_hides_nothing_and_has_no_mention_or_preview(
     assert not phone.has_listener
 
 
-def test_markdown_is_rendered_and_a_link_shows_its_address(phone: LocalServer, bot: Bot) -> None:
-    text = (
-        "# 🎉 Sales\n- *up* `a_b` [here](https://a.example)\n\n|a|b|\n|-|-|\n|1|2|\n```\nx*y\n```"
-    )
-    bot.send(OutgoingMessage(text, is_markdown=True))
-    (shown,) = phone.messages
-    assert shown.text == "🎉 Sales\n\n• up a_b here (https://a.example)\n\n• a: 1; b: 2\n\nx*y"
-    assert shown.styles == [("bold", "🎉 Sales"), ("italic", "up"), ("code", "a_b"), ("pre", "x*y")]
-
-
 @pytest.mark.parametrize("unit", ["word\n", "🎉*"])
 def test_a_long_message_arrives_whole_with_its_buttons_last(
     phone: LocalServer, bot: Bot, unit: str

@@ -86,8 +86,7 @@ def test_plain_text_needs_no_choice_if_the_last_agent_also_wrote_last(make_chat)
 def test_first_text_after_a_report_goes_to_its_author(make_chat) -> None:
     chat = make_chat(books=shout, clerk=shout)
     chat.team.api("clerk").send(OWNER, "The **report**.")
-    [report] = chat()
-    assert ("bold", "report") in report.styles
+    chat()
     chat("why?")
     assert chat.team.list_texts("clerk") == [["why?"]]
 

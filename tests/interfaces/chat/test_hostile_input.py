@@ -8,8 +8,7 @@ import pytest
 
 from peer.agents.status import list_agents
 from peer.channels import formatting
-from peer.channels.bots.base import MessagePart, SendError
-from peer.channels.bots.markup import parse_markdown
+from peer.channels.bots.base import MessagePart, OutgoingMessage, SendError
 from peer.interfaces.chat.reading import read_chats
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support.bots.chats import make_chat, shout
@@ -41,7 +40,7 @@ def test_notification_that_cannot_be_formatted_blocks_no_other(make_chat, monkey
     """NOTIFY-1."""
     chat = make_chat(books=shout)
     monkeypatch.setattr(
-        formatting, "parse_markdown", lambda text: parse_markdown(str(1 / int(text)))
+        formatting, "_format_agent_text", lambda _, text: OutgoingMessage(f"\n{1 // int(text[-1])}")
     )
     [poison_id] = chat.team.api("books").send(OWNER, "0").ids
     chat.team.clock.advance(1)

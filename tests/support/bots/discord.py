@@ -102,6 +102,14 @@ class DiscordServer(LocalServer):
             fields |= {"type": 19, "message_reference": reference, "referenced_message": original}
         self._run(self._add_message(self._get_user(origin), fields, origin))
 
+    def reply_to_last(self, text: str) -> None:
+        """Reply to the latest message of anyone, with the owner among the mentioned users."""
+        original, owner = [*self._history.values()][-1], self._get_user("owner")
+        reference = {"type": 0, "channel_id": _CHANNELS["owner"], "message_id": original["id"]}
+        fields = {"type": 19, "message_reference": reference, "referenced_message": original}
+        fields |= self._build_content(text, {}) | {"mentions": [owner], "type": 19}
+        self._run(self._add_message(owner, fields, "owner"))
+
     def press_data(self, message: ShownMessage, data: str, *, origin: Origin = "owner") -> None:
         button = {"custom_id": data, "component_type": 2}
         self._run(

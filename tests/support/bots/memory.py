@@ -49,9 +49,8 @@ class MemoryPhone(Phone):
             for name, content in (files or {}).items()
         )
         replied = reply_to.text if reply_to else ""
-        self._add(
-            origin, text=text, files=incoming, is_forwarded=is_forwarded, replied_text=replied
-        )
+        content = {"text": text, "files": incoming, "is_forwarded": is_forwarded}
+        self._add(origin, **content, replied_text=replied, quote=replied)
 
     def press_data(self, message: ShownMessage, data: str, *, origin: Origin = "owner") -> None:
         self._add(origin, button_data=data, handle=str(message.id))
