@@ -4,7 +4,8 @@ Any of the owner's machines may send. One reads: it calls `receive` with its sto
 each event and stores that event's cursor, and then calls `wait`. The service keeps the messages, so
 a reader that is killed gets the unhandled ones again.
 
-Only what the paired user does in the private chat has content. No error contains the token.
+Only what the paired user and the invited people do in their private chats has content, and a
+stranger's invitation code. One cursor covers all chats. No error contains the token.
 
 The bot's menu states the time of its latest pairing. A reader compares that with its own before it
 passes anything on, so a machine that slept through a later pairing handles nothing a second time.
@@ -12,6 +13,7 @@ passes anything on, so a machine that slept through a later pairing handles noth
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import re
 from abc import ABC, abstractmethod
@@ -25,6 +27,7 @@ from peer.channels.bots.markup import Span, StyledText, count_units, join_texts
 from peer.channels.wire import BotAccount
 from peer.home.http import HttpConnectionError, HttpRequestError, send_request
 from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
 
 MAX_BUTTONS = 20
 MAX_BUTTON_DATA_BYTES = 64
@@ -33,6 +36,7 @@ WAIT_S = 25
 TIMEOUT_S = 30
 UPLOAD_TIMEOUT_S = 300
 PAIRING_MESSAGE = re.compile(r"(?:/start )?(pair-[0-9a-f]{12})", re.IGNORECASE)
+INVITATION_MESSAGE = re.compile(r"(?:/start )?(join-[0-9a-f]{20})", re.IGNORECASE)
 UNUSABLE_MESSAGE = "Nothing was done: only text and files can be used."
 _PAIRING_ENTRY = "Show the help (paired %Y-%m-%d %H:%M:%S UTC)"
 _BLANK_NUMBER = ", part 0000 of 0000"
@@ -118,6 +122,15 @@ class IncomingFile(NamedTuple):
     handle: str
 
 
+class PrivateMessage(NamedTuple):
+    """A text that anyone has typed to a bot in private, with the service's IDs and user name."""
+
+    id: str
+    user: str
+    user_name: str
+    text: str
+
+
 class Event(NamedTuple):
     """A message or a press of a button. One to ignore has only an ID and a cursor.
 
@@ -133,6 +146,9 @@ class Event(NamedTuple):
         button_data: The `data` of the pressed button.
         refusal: The reply to a message of the user that cannot be used.
         handle: The service's reference to a press.
+        user: The service's ID of the invited person who wrote or pressed, or "" for the owner.
+        invitation: A stranger's message whose stripped text matches `INVITATION_MESSAGE`. After
+            accepting it, extend `Bot.people` and receive again from this event's cursor.
     """
 
     id: str
@@ -146,20 +162,13 @@ class Event(NamedTuple):
     button_data: str = ""
     refusal: str = ""
     handle: str = ""
+    user: str = ""
+    invitation: PrivateMessage | None = None
 
     @property
     def has_content(self) -> bool:
         """Whether there is anything to handle."""
-        return bool(self.text or self.files or self.button_data or self.refusal)
-
-
-class PrivateMessage(NamedTuple):
-    """A text that anyone has typed to a bot in private, with the service's IDs and user name."""
-
-    id: str
-    user: str
-    user_name: str
-    text: str
+        return bool(self.text or self.files or self.button_data or self.refusal or self.invitation)
 
 
 class Bot(ABC):
@@ -169,6 +178,8 @@ class Bot(ABC):
 
     Attributes:
         account: The bot and its user.
+        people: For the service's ID of each invited person, the `PrivateMessage.id` with which
+            they joined. Only their later messages count. It may be replaced between calls.
         token_help: Instructions for getting a token.
         max_text_units: The length of one message, as `measure_text` counts it.
         max_upload_bytes: The size of the largest file that the bot can send.
@@ -182,6 +193,7 @@ class Bot(ABC):
 
     def __init__(self, account: BotAccount) -> None:
         self.account = account
+        self.people: Mapping[str, str] = {}
         self._is_superseded = False
 
     def __enter__(self) -> Self:
@@ -189,6 +201,15 @@ class Bot(ABC):
 
     def __exit__(self, *exception: object) -> None:
         self.close()
+
+    def open_chat(self, user: str) -> Self:
+        """Return a view that sends to another user through this connection, without a request.
+
+        Do not read from the view, and close only the original.
+        """
+        view = copy.copy(self)
+        view.account = replace(self.account, user=user)
+        return view
 
     def send(self, message: OutgoingMessage) -> None:
         """Send all parts of a message. To record the progress, use `split` and `send_part`."""
@@ -329,6 +350,10 @@ class Bot(ABC):
     @abstractmethod
     def start_pairing(self, code: str) -> str:
         """Check the token, and return instructions for sending a code to the bot."""
+
+    def describe_invitation(self, code: str) -> str:
+        """Return a person's instructions for sending a code. It does not disturb the reader."""
+        return code
 
     @abstractmethod
     def list_private_messages(self) -> list[PrivateMessage]:

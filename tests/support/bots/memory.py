@@ -9,6 +9,7 @@ import pytest
 
 from peer.channels.bots import accounts
 from peer.channels.bots.base import (
+    INVITATION_MESSAGE,
     Bot,
     Event,
     IncomingFile,
@@ -18,6 +19,7 @@ from peer.channels.bots.base import (
     clean_file_name,
 )
 from peer.channels.wire import BotAccount
+from soma_protocol.records import replace
 from tests.support.bots.phone import Origin, Phone, ShownMessage
 
 
@@ -28,11 +30,24 @@ class MemoryPhone(Phone):
         super().__init__()
         self.account = BotAccount("telegram", "http://127.0.0.1:9", "1:made-up", "7")
         self.events: list[Event] = []
+        self.name = "owner"
+        self.others: dict[str, MemoryPhone] = {}
         self.bot = MemoryBot(self)
+
+    def add_user(self, name: str = "manager") -> MemoryPhone:
+        other = MemoryPhone()
+        other.account = replace(self.account, user=str(1001 + len(self.others)))
+        other.name, other.events = name, self.events
+        self.others[other.account.user] = other
+        return other
 
     def install(self, monkeypatch: pytest.MonkeyPatch) -> Self:
         """Make `open_bot` return this phone's bot in the test's process."""
-        monkeypatch.setattr(accounts, "load_bot_class", lambda service: lambda account: self.bot)
+
+        def open_bot(account: BotAccount) -> Bot:
+            return self.bot.open_chat(account.user) if account.user in self.others else self.bot
+
+        monkeypatch.setattr(accounts, "load_bot_class", lambda service: open_bot)
         return self
 
     def type(
@@ -58,7 +73,10 @@ class MemoryPhone(Phone):
     def _add(self, origin: Origin, **content: Any) -> None:
         number = len(self.events) + 1
         event = Event(f"{number:012x}", str(number))
-        self.events.append(event._replace(**content) if origin == "owner" else event)
+        user = {"owner": "" if self.name == "owner" else self.account.user, "stranger": "666"}
+        self.events.append(
+            event._replace(user=user[origin], **content) if origin in user else event
+        )
 
 
 class MemoryBot(Bot):
@@ -72,6 +90,10 @@ class MemoryBot(Bot):
         super().__init__(phone.account)
         self._phone = phone
 
+    @property
+    def _chat(self) -> MemoryPhone:
+        return self._phone.others.get(self.account.user, self._phone)
+
     def _connect(self) -> None:
         if self._phone.is_down:
             raise SendError("the server could not be reached")
@@ -80,19 +102,34 @@ class MemoryBot(Bot):
         self._connect()
         if self._phone.retry_after_s:
             raise SendError("too many requests", retry_after_ms=self._phone.retry_after_s * 1000)
+        if self._chat.is_blocked:
+            raise SendError("the server returned HTTP 403")
         text, spans = part.content
         message = ShownMessage(
-            max((each.id for each in self._phone.messages), default=0) + 1,
+            max((each.id for each in self._chat.messages), default=0) + 1,
             text,
             dict([part.file] if part.file else []),
             dict(part.buttons),
             [(style, text[start:end]) for start, end, style in spans],
         )
-        self._phone.messages.append(message)
+        self._chat.messages.append(message)
 
     def _fetch_events(self, cursor: str) -> list[Event]:
         self._connect()
-        return self._phone.events[int(cursor) if cursor.isdigit() else 0 :]
+        events = self._phone.events[int(cursor) if cursor.isdigit() else 0 :]
+        return [self._filter_event(event) for event in events]
+
+    def _filter_event(self, event: Event) -> Event:
+        empty, text = Event(event.id, event.cursor), event.text.strip()
+        if not event.user:
+            return event
+        if event.user in self.people:
+            return event if int(event.cursor) > int(self.people[event.user]) else empty
+        if event.is_forwarded or event.files or not INVITATION_MESSAGE.fullmatch(text):
+            return empty
+        sender = self._phone.others.get(event.user)
+        name = sender.name if sender else "stranger"
+        return empty._replace(invitation=PrivateMessage(event.cursor, event.user, name, text))
 
     def wait(self, cursor: str) -> None:
         pass
@@ -104,13 +141,13 @@ class MemoryBot(Bot):
         return bytes.fromhex(file.handle)
 
     def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
-        self._phone.acknowledged_count += 1
-        for message in self._phone.messages:
+        self._chat.acknowledged_count += 1
+        for message in self._chat.messages:
             if remove_buttons and str(message.id) == press.handle:
                 message.buttons = {}
 
     def show_typing(self) -> None:
-        self._phone.typing_count += 1
+        self._chat.typing_count += 1
 
     def start_pairing(self, code: str) -> str:
         return code
@@ -118,7 +155,8 @@ class MemoryBot(Bot):
     def list_private_messages(self) -> list[PrivateMessage]:
         user = self.account.user
         return [
-            PrivateMessage(each.cursor, user, "owner", each.text) for each in self._phone.events
+            PrivateMessage(each.cursor, each.user or user, "owner", each.text)
+            for each in self._phone.events
         ]
 
     def _locate_file(self, file: IncomingFile) -> str:

@@ -34,7 +34,7 @@ class ShownMessage:
 
 
 class Phone(ABC):
-    """A chat service with one bot, as its owner sees it.
+    """A chat service with one bot, as its owner or another user sees it.
 
     Attributes:
         account: The bot, paired with the owner.
@@ -44,6 +44,7 @@ class Phone(ABC):
         acknowledged_count: The number of presses that the bot has acknowledged.
         is_down: Set it to make every request fail.
         retry_after_s: Set it to refuse every message with that rate limit.
+        is_blocked: Set it to refuse every message to this user, as after blocking the bot.
     """
 
     account: BotAccount
@@ -55,6 +56,7 @@ class Phone(ABC):
         self.acknowledged_count = 0
         self.is_down = False
         self.retry_after_s = 0
+        self.is_blocked = False
 
     @property
     def texts(self) -> list[str]:
