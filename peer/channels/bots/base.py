@@ -351,9 +351,9 @@ class Bot(ABC):
     def start_pairing(self, code: str) -> str:
         """Check the token, and return instructions for sending a code to the bot."""
 
+    @abstractmethod
     def describe_invitation(self, code: str) -> str:
         """Return a person's instructions for sending a code. It does not disturb the reader."""
-        return code
 
     @abstractmethod
     def list_private_messages(self) -> list[PrivateMessage]:
@@ -383,16 +383,24 @@ class Bot(ABC):
         """Return the `Event.id` for the service's number of an event."""
         return self._hash(str(number))
 
-    def _build_event(self, number: int, position: tuple[int, int]) -> Event:
-        """Return an empty event for the service's number, whose cursor holds a position."""
+    def _build_event(
+        self, number: int, position: tuple[int, int], marks: Mapping[str, int]
+    ) -> Event:
+        """Return an empty event whose cursor holds a position, and further ones by name."""
         scope = self._hash(f"paired {self.account.paired_at}")
-        return Event(self.identify_event(number), f"{scope}:{position[0]}:{position[1]}")
+        named = "".join(f":{name}={value}" for name, value in sorted(marks.items()))
+        return Event(self.identify_event(number), f"{scope}:{position[0]}:{position[1]}{named}")
 
     def _parse_cursor(self, cursor: str) -> tuple[int, int] | None:
         """Return the position in a cursor, or None if it is not from this bot and pairing."""
         scope = self._hash(f"paired {self.account.paired_at}")
-        match = re.fullmatch(rf"{scope}:(\d+):(\d+)", cursor)
+        match = re.fullmatch(rf"{scope}:(\d+):(\d+)(?::\w+=\d+)*", cursor)
         return (int(match[1]), int(match[2])) if match else None
+
+    def _parse_marks(self, cursor: str) -> dict[str, int]:
+        """Return the named positions in a cursor of this bot and pairing."""
+        marks = re.findall(r":(\w+)=(\d+)", cursor) if self._parse_cursor(cursor) else ()
+        return {name: int(value) for name, value in marks}
 
     def _hash(self, text: str) -> str:
         key = ascii((self.account.service, self.account.bot_id, text))

@@ -1,11 +1,12 @@
 """A client of Discord, through discord.py, whose event loop runs in a thread of its own.
 
-Messages are always read from the history of the private chat, so none is lost while the reader is
+Messages are always read from the history of each private chat, so none is lost while the reader is
 down. The gateway only wakes the reader and brings interactions, and is opened by the first `wait`.
 
 An interaction must be answered within three seconds, which that thread does at once. The answer to
 a command from the menu repeats the command, and so puts it into the history. A press exists only in
-memory: if the reader is killed before it is handled, the buttons remain.
+memory: if the reader is killed before it is handled, the buttons remain. So does a stranger's
+invitation code, which must then be sent again.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ import io
 import logging
 import re
 import threading
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.request import getproxies, proxy_bypass
 
 import aiohttp
@@ -30,6 +31,7 @@ from discord.http import Route
 from yarl import URL
 
 from peer.channels.bots.base import (
+    INVITATION_MESSAGE,
     TIMEOUT_S,
     UNUSABLE_MESSAGE,
     UPLOAD_TIMEOUT_S,
@@ -51,6 +53,10 @@ from peer.home.clock import SystemClock
 T = TypeVar("T")
 
 _MAX_EVENTS = 100
+_MAX_CODES_PER_USER = 10
+_PERSON_TIMEOUT_S = 10
+_START_MARK = "start"
+_INVITATION_MARK = "invitation"
 _MAX_ARGUMENT_CHARS = 900  # With its escapes, the repeated command must fit into a message.
 _UNPAIRED_HISTORY_S = 600  # A bot that was set up by hand must not act on its whole history.
 _MIN_SESSION_INTERVAL_MS = 120_000  # Discord revokes a token after 1,000 sessions in a day.
@@ -63,11 +69,18 @@ _REMEDIES: dict[int, str] = {
 logging.getLogger("discord").propagate = False  # Its records may contain tokens.
 
 
-class _Client(discord.Client):
-    """A session that keeps what the gateway brings, and sets `news` if it is from the user."""
+class _Press(NamedTuple):
+    id: int
+    user: str
+    data: str
+    message_id: int
 
-    def __init__(self, account: BotAccount, news: threading.Event) -> None:
-        url = URL(account.url)
+
+class _Client(discord.Client):
+    """A session that keeps what the gateway brings, and sets `news` if that may have content."""
+
+    def __init__(self, bot: Bot, news: threading.Event) -> None:
+        url = URL(bot.account.url)
         super().__init__(
             intents=discord.Intents(dm_messages=True),
             allowed_mentions=discord.AllowedMentions.none(),
@@ -75,13 +88,41 @@ class _Client(discord.Client):
             max_ratelimit_timeout=TIMEOUT_S,
             proxy=None if proxy_bypass(url.host or "") else getproxies().get(url.scheme),
         )
-        self.presses: deque[tuple[int, str, int]] = deque(maxlen=_MAX_EVENTS)  # ID, data, message.
+        # Each user has a queue, so that no one can push out the presses of another.
+        self.presses: dict[str, deque[_Press]] = defaultdict(lambda: deque(maxlen=_MAX_EVENTS))
+        self.invitations: deque[PrivateMessage] = deque(maxlen=_MAX_EVENTS)
         self.private_messages: deque[PrivateMessage] = deque(maxlen=_MAX_EVENTS)
-        self._owner = account.user
+        self._bot = bot
         self._news = news
 
-    async def open_chat(self) -> discord.DMChannel:
-        return await self.create_dm(discord.Object(self._owner))
+    async def open_chat(self, user: str) -> discord.DMChannel:
+        return await self.create_dm(discord.Object(user))
+
+    async def read_history(self, user: str, after: int) -> list[discord.Message]:
+        """Return the next messages in a user's chat. A person's chat that fails has none."""
+        is_owner = user == self._bot.account.user
+        try:
+            async with asyncio.timeout(None if is_owner else _PERSON_TIMEOUT_S):
+                chat = await self.open_chat(user)
+                history = chat.history(limit=_MAX_EVENTS, after=discord.Object(after))
+                messages = [message async for message in history]
+        except (discord.DiscordException, aiohttp.ClientError, OSError):
+            if is_owner:
+                raise
+            return []  # The position stays, so the messages are read once the chat works again.
+        if len(messages) == _MAX_EVENTS:
+            self._news.set()
+        return messages
+
+    def _is_known(self, user: str) -> bool:
+        return user == self._bot.account.user or user in self._bot.people
+
+    def _keep_invitation(self, entry: PrivateMessage) -> None:
+        earlier = [each for each in self.invitations if each.user == entry.user]
+        if len(earlier) >= _MAX_CODES_PER_USER:  # One stranger must not push out a person's code.
+            self.invitations.remove(earlier[0])
+        self.invitations.append(entry)
+        self._news.set()
 
     async def on_connect(self) -> None:
         self._news.set()
@@ -90,18 +131,24 @@ class _Client(discord.Client):
         author = message.author
         if not isinstance(message.channel, discord.DMChannel) or author.bot:
             return
-        if not self._owner:
-            entry = PrivateMessage(str(message.id), str(author.id), author.name, message.content)
+        text = message.content.strip()
+        entry = PrivateMessage(str(message.id), str(author.id), author.name, text)
+        is_typed = not (message.message_snapshots or message.attachments or message.is_system())
+        if not self._bot.account.user:
             self.private_messages.append(entry)
-        elif str(author.id) == self._owner:
+        elif is_typed and INVITATION_MESSAGE.fullmatch(text):
+            self._keep_invitation(entry)  # Even a person's, who may have been removed just now.
+        elif self._is_known(entry.user):
             self._news.set()
 
     async def on_interaction(self, interaction: discord.Interaction) -> None:
-        if str(interaction.user.id) != self._owner or not interaction.context.dm_channel:
+        user = str(interaction.user.id)
+        if not self._is_known(user) or not interaction.context.dm_channel:
             return
         data: Mapping[str, Any] = interaction.data or {}
         if interaction.type is discord.InteractionType.component and interaction.message:
-            self.presses.append((interaction.id, data["custom_id"], interaction.message.id))
+            press = _Press(interaction.id, user, data["custom_id"], interaction.message.id)
+            self.presses[user].append(press)
             self._news.set()
             await interaction.response.defer()
         elif interaction.type is discord.InteractionType.application_command:
@@ -112,7 +159,11 @@ class _Client(discord.Client):
 
 
 class DiscordBot(Bot):
-    """A bot on Discord. A cursor holds the IDs of the last message and of the last press."""
+    """A bot on Discord. A cursor holds the IDs of the owner's last message and last press.
+
+    Its marks hold the same for each person, even a removed one, the ID of the last invitation, and
+    the ID at which the reading began.
+    """
 
     token_help = (
         "At https://discord.com/developers/applications, create an application.\n"
@@ -126,6 +177,7 @@ class DiscordBot(Bot):
         super().__init__(account)
         self._clock = SystemClock()
         self._news = threading.Event()
+        self._original = self  # A view from `open_chat` uses the original's client.
         self._client: _Client | None = None
         self._gateway: asyncio.Task[None] | None = None
         self._next_session_ms = 0
@@ -145,7 +197,7 @@ class DiscordBot(Bot):
             view.stop()  # The library would otherwise keep it for callbacks.
             file = part.file
             files = [discord.File(io.BytesIO(file.content), file.name)] if file else []
-            chat = await client.open_chat()
+            chat = await client.open_chat(self.account.user)
             text = format_content(part.content)
             try:
                 await chat.send(text, files=files, view=view, suppress_embeds=True)
@@ -162,7 +214,7 @@ class DiscordBot(Bot):
 
     def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
         async def remove(client: _Client) -> None:
-            chat = await client.open_chat()
+            chat = await client.open_chat(self.account.user)
             await chat.get_partial_message(int(press.handle)).edit(view=None)
 
         if remove_buttons:
@@ -171,7 +223,7 @@ class DiscordBot(Bot):
 
     def show_typing(self) -> None:
         async def show(client: _Client) -> None:
-            await (await client.open_chat()).typing()
+            await (await client.open_chat(self.account.user)).typing()
 
         with suppress(SendError):
             self._call(show)
@@ -188,6 +240,15 @@ class DiscordBot(Bot):
 
         return self._call(start)
 
+    def describe_invitation(self, code: str) -> str:
+        async def describe(client: _Client) -> str:
+            return (
+                f"Join a server that the bot {client.user} is in.\n"
+                f"Then send this code to it in a direct message:\n  {code}"
+            )
+
+        return self._call(describe)
+
     def list_private_messages(self) -> list[PrivateMessage]:
         async def collect(client: _Client) -> list[PrivateMessage]:
             await self._open_gateway(client)
@@ -196,7 +257,7 @@ class DiscordBot(Bot):
         return self._call(collect)
 
     def close(self) -> None:
-        if self._thread.is_alive():
+        if self is self._original and self._thread.is_alive():
             self._loop.call_soon_threadsafe(self._loop.stop)
             self._thread.join()
 
@@ -225,40 +286,75 @@ class DiscordBot(Bot):
         self._news.clear()
         position = self._parse_cursor(cursor)
         start = position or (self._find_start(), 0)
-        events = self._call(lambda client: self._read_history(client, *start))
+        marks = {_START_MARK: self._find_start()} | self._parse_marks(cursor)
+        events = self._call(lambda client: self._read_chats(client, start, marks))
         if events or position or self.account.start:
             return events
-        return [self._build_event(0, start)]  # Its cursor keeps the start from moving on.
+        return [self._build_event(0, start, marks)]  # Its cursor keeps the start from moving on.
 
     def _find_start(self) -> int:
         recently = datetime.fromtimestamp(self._clock.wall_ms() / 1000 - _UNPAIRED_HISTORY_S, UTC)
         return int(self.account.start or discord.utils.time_snowflake(recently))
 
-    async def _read_history(self, client: _Client, message_id: int, press_id: int) -> list[Event]:
-        chat = await client.open_chat()
-        history = chat.history(limit=_MAX_EVENTS, after=discord.Object(message_id))
-        messages = {message.id: message async for message in history}
-        presses = {press[0]: press for press in client.presses if press[0] > press_id}
-        if len(messages) == _MAX_EVENTS:
-            self._news.set()
+    async def _read_chats(
+        self, client: _Client, position: tuple[int, int], marks: dict[str, int]
+    ) -> list[Event]:
+        """Merge the next messages and presses of all users, and the strangers' invitations."""
+        owner = self.account.user
+        starts = {user: max(int(start), marks[_START_MARK]) for user, start in self.people.items()}
+        starts[owner] = 0
+        marks = marks | {owner: position[0], _name_press_mark(owner): position[1]}
+        histories = await asyncio.gather(
+            *(client.read_history(user, max(starts[user], marks.get(user, 0))) for user in starts)
+        )
+        # Each ID has the event's user and source, and the marks that move to it.
+        sources: dict[int, tuple[str, discord.Message | _Press | PrivateMessage]] = {}
+        moved: dict[int, list[str]] = defaultdict(list)
+        for invitation in client.invitations:
+            if (number := int(invitation.id)) > marks.get(_INVITATION_MARK, marks[_START_MARK]):
+                moved[number].append(_INVITATION_MARK)
+                if invitation.user not in starts:
+                    sources[number] = ("", invitation)
+        for user, history in zip(starts, histories, strict=True):
+            for message in history:
+                sources[message.id] = (user, message)
+                moved[message.id].append(user)
+            for press in client.presses[user]:
+                if press.id > max(starts[user], marks.get(_name_press_mark(user), 0)):
+                    sources[press.id] = (user, press)
+                    moved[press.id].append(_name_press_mark(user))
         events = []
-        for number in sorted([*messages, *presses]):
-            if number in messages:
-                message_id = number
-                event = self._build_event(number, (message_id, press_id))
-                events.append(self._parse_message(event, messages[number], chat.me.id))
-            else:
-                press_id, data, shown_id = presses[number]
-                event = self._build_event(number, (message_id, press_id))
-                events.append(event._replace(button_data=data, handle=str(shown_id)))
+        for number in sorted(moved):
+            marks |= dict.fromkeys(moved[number], number)
+            if number in sources:
+                others = dict(marks)
+                position = (others.pop(owner), others.pop(_name_press_mark(owner)))
+                event = self._build_event(number, position, others)
+                events.append(self._parse_source(client, event, *sources[number]))
         return events
 
+    def _parse_source(
+        self,
+        client: _Client,
+        empty: Event,
+        user: str,
+        source: discord.Message | _Press | PrivateMessage,
+    ) -> Event:
+        if isinstance(source, PrivateMessage):
+            return empty._replace(invitation=source)
+        event = empty if user == self.account.user else empty._replace(user=user)
+        if isinstance(source, _Press):
+            return event._replace(button_data=source.data, handle=str(source.message_id))
+        assert client.user is not None
+        event = self._parse_message(event, source, client.user.id)
+        return event if event.has_content else empty
+
     def _parse_message(self, event: Event, message: discord.Message, bot_id: int) -> Event:
-        owner_id, origin = int(self.account.user), message.interaction_metadata
+        user_id, origin = int(event.user or self.account.user), message.interaction_metadata
         if message.type is discord.MessageType.chat_input_command:
-            is_own = message.author.id == bot_id and origin and origin.user.id == owner_id
+            is_own = message.author.id == bot_id and origin and origin.user.id == user_id
             return event._replace(text=restore_text(message.content)) if is_own else event
-        if message.author.id != owner_id or message.is_system():
+        if message.author.id != user_id or message.is_system():
             return event
         sources: list[discord.Message | discord.MessageSnapshot] = [message]
         sources += message.message_snapshots
@@ -293,7 +389,7 @@ class DiscordBot(Bot):
     async def _log_in(self) -> _Client:
         Route.BASE = self.account.url.rstrip("/")  # The library has no option for it.
         if self._client is None or self._client.is_closed():
-            client = _Client(self.account, self._news)
+            client = _Client(self, self._news)
             try:
                 await client.login(self.account.token)
                 self._client = client
@@ -313,7 +409,7 @@ class DiscordBot(Bot):
 
         async def run() -> T:
             async with asyncio.timeout(timeout_s):
-                return await action(await self._log_in())
+                return await action(await self._original._log_in())
 
         try:
             return asyncio.run_coroutine_threadsafe(run(), self._loop).result()
@@ -341,6 +437,10 @@ def _quote_message(message: discord.Message) -> str:
     sources: list[discord.Message | discord.MessageSnapshot] = [message, *message.message_snapshots]
     names = [file.filename for source in sources for file in source.attachments]
     return format_quote("\n".join(filter(None, map(_name_mentions, sources))), names)
+
+
+def _name_press_mark(user: str) -> str:
+    return f"press{user}"
 
 
 def _route_menu(client: _Client, method: str) -> Route:

@@ -12,10 +12,11 @@ import mimetypes
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from peer.channels.bots.base import (
+    INVITATION_MESSAGE,
     PAIRING_MESSAGE,
     TIMEOUT_S,
     UNUSABLE_MESSAGE,
@@ -54,6 +55,7 @@ _MAX_UPDATES = 100
 _MAX_NARROW_LABEL_CHARS = 16
 # After a week without updates, their numbers start anew. No update is kept for this long.
 _MAX_CURSOR_AGE_DAYS = 3
+_DAY_FACTOR = 10**12  # The ID of an invitation has its day before the number of its update.
 _UPDATE_KINDS = ("message", "edited_message", "callback_query")
 _FILE_KINDS = ("document", "photo", "video", "audio", "voice", "video_note")
 _FOREIGN_MARKS = frozenset(("forward_origin", "forward_date", "forward_from", "via_bot"))
@@ -64,8 +66,19 @@ _REMEDIES: dict[int, str] = {
 }
 
 
+class _OpenPart(NamedTuple):
+    """A message of which more may follow, and the place of the event that it belongs to."""
+
+    place: int
+    message: Json
+
+
 class TelegramBot(Bot):
-    """A bot on Telegram. A cursor holds the number of the next update, and the day of the last."""
+    """A bot on Telegram. A cursor holds the number of the next update, and the day of the last.
+
+    Other users' updates can lie between the parts of a text. The cursor then also holds the number
+    of the writer's last part, so that neither those updates are lost nor the parts repeated.
+    """
 
     token_help = (
         "In Telegram, open https://t.me/BotFather and send /newbot.\n"
@@ -132,10 +145,10 @@ class TelegramBot(Bot):
         name = _get_text(self._call("getMe"), "username")
         if _get(self._call("getWebhookInfo"), "url"):
             raise SendError("another program gets this bot's messages by webhook", "use a new bot")
-        return (
-            f"Open this link, and press Start:\n  https://t.me/{name}?start={code}\n"
-            f"Or send this code to @{name}:\n  {code}"
-        )
+        return _format_instructions(name, code)
+
+    def describe_invitation(self, code: str) -> str:
+        return _format_instructions(_get_text(self._call("getMe"), "username"), code)
 
     def list_private_messages(self) -> list[PrivateMessage]:
         updates = self._fetch_updates(0)  # This deletes nothing, since the pairing may be given up.
@@ -169,7 +182,11 @@ class TelegramBot(Bot):
     def _get_offset(self, cursor: str) -> int:
         first = (int(self.account.start or -1) + 1, self.account.paired_at // DAY_MS)
         offset, day = self._parse_cursor(cursor) or first
-        return offset if self._clock.wall_ms() // DAY_MS - day <= _MAX_CURSOR_AGE_DAYS else 0
+        return offset if self._is_recent(day) else 0
+
+    def _is_recent(self, day: int) -> bool:
+        """Return whether the number of an update of that day can be compared with today's."""
+        return self._clock.wall_ms() // DAY_MS - day <= _MAX_CURSOR_AGE_DAYS
 
     def _fetch_updates(self, offset: int, **fields: Any) -> list[Json]:
         updates = self._call("getUpdates", offset=offset, allowed_updates=_UPDATE_KINDS, **fields)
@@ -179,56 +196,77 @@ class TelegramBot(Bot):
 
     def _fetch_events(self, cursor: str) -> list[Event]:
         offset = self._get_offset(cursor)
+        joined = self._parse_marks(cursor) if offset else {}
         updates = self._awaited.pop(cursor, None) or self._fetch_updates(offset)
-        events, open_part = self._join_updates(updates)
-        if any(PAIRING_MESSAGE.fullmatch(event.text) for event in events):
+        events, open_parts = self._join_updates(updates, joined)
+        if any(PAIRING_MESSAGE.fullmatch(event.text) for event in events if not event.user):
             sleep_ms(_PAIRING_WAIT_MS)  # The next request would take the code from its machine.
-        awaited_part = None
-        while open_part and open_part != awaited_part:
-            awaited_part = open_part
+        awaited_parts = None
+        while open_parts and open_parts != awaited_parts:
+            awaited_parts = open_parts
             sleep_ms(_PART_WAIT_MS)
-            events, open_part = self._join_updates(self._fetch_updates(offset))
+            events, open_parts = self._join_updates(self._fetch_updates(offset), joined)
+            if self.account.user not in open_parts and any(
+                event.has_content and not (event.user or event.invitation) for event in events
+            ):
+                break  # A person who keeps sending parts must not hold back the owner's "stop".
         return events
 
-    def _join_updates(self, updates: list[Json]) -> tuple[list[Event], Json | None]:
-        """Join split texts and albums. Also return the last message if more of it may follow."""
-        events: list[Event] = []
-        open_part = None
-        for update in updates:
-            event, message = self._parse_update(update), update.get("message", {})
-            if open_part and not event.has_content:  # A stranger cannot cut a text in two.
-                events[-1] = events[-1]._replace(cursor=event.cursor)
-                continue
-            if open_part and _is_continuation(open_part, message):
-                # An app that splits at a break drops the break.
-                is_full = count_units(_get_text(open_part, "text")) >= _SPLIT_UNITS
-                first = events.pop()
-                join = ("" if is_full else "\n").join
-                text = join(filter(None, [first.text, event.text]))
-                marked = join(filter(None, [first.marked_text, event.marked_text]))
-                files = (*first.files, *event.files)
-                event = first._replace(
-                    cursor=event.cursor, text=text, marked_text=marked, files=files
-                )
-            events.append(event)
-            open_part = message if (event.text or event.files) and _may_continue(message) else None
-        return events, open_part
+    def _join_updates(
+        self, updates: list[Json], joined: Mapping[str, int]
+    ) -> tuple[list[Event], dict[str, _OpenPart]]:
+        """Join each user's split texts and albums, at the place of their first part.
 
-    def _parse_update(self, update: Json) -> Event:
-        number, user = update["update_id"], self.account.user
-        event = self._build_event(number, (number + 1, self._clock.wall_ms() // DAY_MS))
-        match update:
-            case {"message": message} if _get_private_user(message) == user:
-                return _parse_message(event, message)
-            case {"edited_message": message} if _get_private_user(message) == user:
-                refusal = "Nothing was done: edits are ignored. Send a new message."
-                return event if "location" in message else event._replace(refusal=refusal)
-            case {"callback_query": {"from": sender, "message": {"chat": chat}} as query} if (
-                _get_private_user({"from": sender, "chat": chat}) == user
-            ):
-                handle = f"{_get_number(query, 'message', 'message_id')} {query.get('id')}"
-                return event._replace(button_data=_get_text(query, "data"), handle=handle)
-        return event
+        Args:
+            updates: The updates, oldest first.
+            joined: For each user, the number of the last part that an earlier event contained.
+
+        Returns:
+            An event for each update, and each user's last message if more of it may follow.
+        """
+        events: list[Event] = []
+        open_parts: dict[str, _OpenPart] = {}
+        last_parts: dict[int, dict[str, int]] = {}  # The addition to `joined`, by an event's place.
+        for update in updates:
+            number, user = update["update_id"], _get_sender(update)
+            event = empty = Event(self.identify_event(number), "")
+            if user and number > joined.get(user, -1):
+                event = self._parse_update(empty, update, user)
+            if event.has_content:
+                place, message = len(events), update.get("message", {})
+                may_continue = (event.text or event.files) and _may_continue(message)
+                previous = open_parts.pop(user, None)
+                if previous and _is_continuation(previous.message, message):
+                    place = previous.place
+                    events[place] = _join_parts(events[place], previous.message, event)
+                    event, last_parts[place] = empty, {user: number}
+                if may_continue:
+                    open_parts[user] = _OpenPart(place, message)
+            events.append(event)
+        day = self._clock.wall_ms() // DAY_MS
+        for place, update in enumerate(updates):
+            number, marks = update["update_id"], {**joined, **last_parts.get(place, {})}
+            joined = {user: last for user, last in marks.items() if last > number}
+            cursor = self._build_event(number, (number + 1, day), joined).cursor
+            events[place] = events[place]._replace(cursor=cursor)
+        return events, open_parts
+
+    def _parse_update(self, event: Event, update: Json, user: str) -> Event:
+        if user == self.account.user:
+            return _parse_content(event, update)
+        if user in self.people:
+            day, start = divmod(int(self.people[user]), _DAY_FACTOR)
+            if update["update_id"] <= start and self._is_recent(day):
+                return event
+            parsed = _parse_content(event, update)
+            return parsed._replace(user=user) if parsed.has_content else event
+        message = update.get("message", {})
+        text = _get_text(message, "text").strip()
+        if not (INVITATION_MESSAGE.fullmatch(text) and _FOREIGN_MARKS.isdisjoint(message)):
+            return event
+        number = self._clock.wall_ms() // DAY_MS * _DAY_FACTOR + update["update_id"]
+        name = _get_text(message, "from", "first_name")
+        return event._replace(invitation=PrivateMessage(str(number), user, name, text))
 
     def _call(self, method: str, file: OutgoingFile | None = None, **fields: Any) -> Any:
         """Return the result of a method, after waiting out short rate limits."""
@@ -272,6 +310,13 @@ class TelegramBot(Bot):
         )
 
 
+def _format_instructions(bot_name: str, code: str) -> str:
+    return (
+        f"Open this link, and press Start:\n  https://t.me/{bot_name}?start={code}\n"
+        f"Or send this code to @{bot_name}:\n  {code}"
+    )
+
+
 def _arrange_buttons(buttons: Sequence[Button]) -> list[list[Json]]:
     """Return rows that a phone can show without shortening their labels."""
     is_narrow = all(len(button.label) <= _MAX_NARROW_LABEL_CHARS for button in buttons)
@@ -301,6 +346,30 @@ def _get_private_user(message: object) -> str:
     chat = _get_number(message, "chat", "id")  # Only a private chat has a positive ID.
     is_private = chat and _get(message, "chat", "type") in ("private", None)
     return str(chat) if is_private and _get(message, "from", "id") in (chat, None) else ""
+
+
+def _get_sender(update: Json) -> str:
+    """Return the ID of the user who wrote, edited or pressed in a private chat, or else ""."""
+    match update:
+        case {"message": message} | {"edited_message": message}:
+            return _get_private_user(message)
+        case {"callback_query": {"from": sender, "message": {"chat": chat}}}:
+            return _get_private_user({"from": sender, "chat": chat})
+    return ""
+
+
+def _parse_content(event: Event, update: Json) -> Event:
+    match update:
+        case {"message": message}:
+            return _parse_message(event, message)
+        case {"edited_message": message} if "location" not in message:
+            return event._replace(
+                refusal="Nothing was done: edits are ignored. Send a new message."
+            )
+        case {"callback_query": query}:
+            handle = f"{_get_number(query, 'message', 'message_id')} {query.get('id')}"
+            return event._replace(button_data=_get_text(query, "data"), handle=handle)
+    return event
 
 
 def _parse_message(event: Event, message: Json) -> Event:
@@ -353,6 +422,17 @@ def _is_continuation(previous: Json, message: Json) -> bool:
         return bool(previous["media_group_id"] == message.get("media_group_id"))
     gap_s = _get_number(message, "date") - _get_number(previous, "date")
     return "text" in message and gap_s <= _MAX_PART_GAP_S
+
+
+def _join_parts(first: Event, previous: Json, part: Event) -> Event:
+    # An app that splits at a break drops the break.
+    is_full = count_units(_get_text(previous, "text")) >= _SPLIT_UNITS
+    join = ("" if is_full else "\n").join
+    return first._replace(
+        text=join(filter(None, [first.text, part.text])),
+        marked_text=join(filter(None, [first.marked_text, part.marked_text])),
+        files=(*first.files, *part.files),
+    )
 
 
 def _encode_form(fields: Json, file: OutgoingFile) -> tuple[bytes, dict[str, str]]:

@@ -8,7 +8,7 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, Self
 
 from aiohttp import web
 
@@ -17,7 +17,7 @@ from tests.support.bots.phone import Origin, ShownMessage
 from tests.support.bots.server import Json, LocalServer, read_body
 
 BOT_ID = "42"
-_CHANNELS = {"owner": "70", "stranger": "71", "group": "72"}
+_CHANNELS = {"stranger": "71", "group": "72"}
 _EPOCH_MS = 1_420_070_400_000
 _SUPPRESS_EMBEDS = 4
 _MARKUP = re.compile(
@@ -98,14 +98,22 @@ class DiscordServer(LocalServer):
             fields["message_reference"] = {"type": 1, "channel_id": "1", "message_id": "1"}
         if reply_to:
             original = self._history[str(reply_to.id)]
-            reference = {"type": 0, "channel_id": _CHANNELS[origin], "message_id": original["id"]}
+            reference = {
+                "type": 0,
+                "channel_id": self._get_channel_id(origin),
+                "message_id": original["id"],
+            }
             fields |= {"type": 19, "message_reference": reference, "referenced_message": original}
         self._run(self._add_message(self._get_user(origin), fields, origin))
 
     def reply_to_last(self, text: str) -> None:
         """Reply to the latest message of anyone, with the owner among the mentioned users."""
         original, owner = [*self._history.values()][-1], self._get_user("owner")
-        reference = {"type": 0, "channel_id": _CHANNELS["owner"], "message_id": original["id"]}
+        reference = {
+            "type": 0,
+            "channel_id": self._get_channel_id("owner"),
+            "message_id": original["id"],
+        }
         fields = {"type": 19, "message_reference": reference, "referenced_message": original}
         fields |= self._build_content(text, {}) | {"mentions": [owner], "type": 19}
         self._run(self._add_message(owner, fields, "owner"))
@@ -127,17 +135,26 @@ class DiscordServer(LocalServer):
             self._run(socket.close(code=code))
 
     def _get_user(self, origin: Origin) -> Json:
-        return _build_user("666" if origin == "stranger" else self.account.user, origin)
+        name = self.name if origin == "owner" else origin
+        return _build_user("666" if origin == "stranger" else self.account.user, name)
+
+    def _get_channel_id(self, origin: Origin) -> str:
+        return _CHANNELS.get(origin, f"{self.account.user}0")
 
     def _get_channel(self, origin: Origin) -> Json:
         kind = 3 if origin == "group" else 1
         recipients = [self._get_user(origin)]
-        return {"id": _CHANNELS[origin], "type": kind, "flags": 0, "recipients": recipients}
+        return {
+            "id": self._get_channel_id(origin),
+            "type": kind,
+            "flags": 0,
+            "recipients": recipients,
+        }
 
     def _create_id(self) -> str:
         now_ms = int((time.time() - self.age_s) * 1000)
-        self._last_id = max(self._last_id + 1, (now_ms - _EPOCH_MS) << 22)
-        return str(self._last_id)
+        self._root._last_id = max(self._root._last_id + 1, (now_ms - _EPOCH_MS) << 22)
+        return str(self._root._last_id)
 
     def _build_content(self, text: str, files: Mapping[str, bytes]) -> Json:
         attachments = []
@@ -159,10 +176,14 @@ class DiscordServer(LocalServer):
 
     async def _add_message(self, author: Json, fields: Json, origin: Origin = "owner") -> Json:
         message = fields | dict.fromkeys(("pinned", "mention_everyone", "tts"), False)
-        message |= {"id": self._create_id(), "channel_id": _CHANNELS[origin], "author": author}
+        message |= {
+            "id": self._create_id(),
+            "channel_id": self._get_channel_id(origin),
+            "author": author,
+        }
         if origin == "owner":
             self._history[message["id"]] = message
-        await self._publish(
+        await self._root._publish(
             "MESSAGE_CREATE", message | ({"guild_id": "9"} if origin == "group" else {})
         )
         return message
@@ -172,7 +193,7 @@ class DiscordServer(LocalServer):
         fields |= {"user": self._get_user(origin), "channel": self._get_channel(origin)}
         fields |= {"context": 2 if origin == "group" else 1, "attachment_size_limit": 10 << 20}
         self._interactions[fields["id"]] = (time.monotonic() + 3, fields)
-        await self._publish("INTERACTION_CREATE", fields)
+        await self._root._publish("INTERACTION_CREATE", fields)
 
     async def _publish(self, event: str, data: Json, *sockets: web.WebSocketResponse) -> None:
         self._sequence += 1
@@ -216,16 +237,22 @@ class DiscordServer(LocalServer):
         if not is_authorized and path[0] != "interactions":
             return _refuse(401, 0)
         self.requests.append((f"{request.method} {request.path}", fields))
+        # The ID of a private chat is its user's with one more digit.
+        phone = self._find_phone(path[1][:-1]) if path[0] == "channels" else self
+        if phone is None:
+            return _refuse(404, 10003)
+        if phone.is_blocked and path[0] == "channels":
+            return _refuse(403, 50007)
         match request.method, *path:
             case "POST", "interactions", number, "t", "callback":
                 response = await self._answer(number, fields)
-            case "POST", "channels", "70", "messages":
-                response = await self._limit_rate(fields, files)
-            case "POST", "channels", "70", "typing":
-                self.typing_count += 1
+            case "POST", "channels", _, "messages":
+                response = await self._limit_rate(phone, fields, files)
+            case "POST", "channels", _, "typing":
+                phone.typing_count += 1
                 response = web.Response(status=204)
             case route:
-                body = self._call(route, fields)
+                body = phone._call(route, fields)
                 response = _refuse(404, 0) if body is None else _reply(body)
         return response
 
@@ -239,12 +266,13 @@ class DiscordServer(LocalServer):
             case "GET", "gateway":
                 body = {"url": self.account.url.replace("http", "ws") + "/socket"}
             case "POST", "users", "@me", "channels":
-                is_known = str(fields["recipient_id"]) == self.account.user
-                body = self._get_channel("owner") if is_known else None
-            case "GET", "channels", "70", "messages":
-                later = [key for key in self._history if int(key) > int(fields["after"])]
+                phone = self._find_phone(str(fields["recipient_id"]))
+                body = phone and phone._get_channel("owner")
+            case "GET", "channels", channel, "messages":
+                keys = (key for key, each in self._history.items() if each["channel_id"] == channel)
+                later = [key for key in keys if int(key) > int(fields["after"])]
                 body = [self._history[key] for key in reversed(later[: int(fields["limit"])])]
-            case "PATCH", "channels", "70", "messages", number:
+            case "PATCH", "channels", _, "messages", number:
                 (shown,) = (each for each in self.messages if each.id == int(number))
                 shown.buttons = _read_buttons(fields)
                 body = self._history[number]
@@ -277,20 +305,21 @@ class DiscordServer(LocalServer):
         deadline_s, interaction = self._interactions.pop(number, (0.0, {}))
         if time.monotonic() > deadline_s:
             return _refuse(404, 10062)
-        self.acknowledged_count += 1
+        phone = self._find_phone(interaction["user"]["id"]) or self
+        phone.acknowledged_count += 1
         summary = {"id": number, "type": interaction["type"]}
         if fields["type"] == 4:
             origin = summary | {"user": interaction["user"], "authorizing_integration_owners": {}}
-            await self._show(fields["data"], {}, type=20, interaction_metadata=origin)
+            await phone._show(fields["data"], {}, type=20, interaction_metadata=origin)
         return _reply({"interaction": summary})
 
-    async def _limit_rate(self, fields: Json, files: dict[str, bytes]) -> web.Response:
+    async def _limit_rate(self, phone: Self, fields: Json, files: dict[str, bytes]) -> web.Response:
         if wait_s := self._count_message():
             body = {"code": 0, "message": "Too fast", "retry_after": wait_s, "global": False}
             response = _reply(body, 429)
             response.headers["Retry-After"] = str(math.ceil(wait_s))
         else:
-            response = await self._show(fields, files)
+            response = await phone._show(fields, files)
         reset_s = max(self._window_end_s - time.monotonic(), 0) + 0.001
         bucket = {"Bucket": "messages", "Limit": self.rate_limit[0], "Remaining": self._remaining}
         bucket |= {"Reset": time.time() + reset_s, "Reset-After": reset_s}

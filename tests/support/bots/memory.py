@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Mapping
 from typing import Any, Self
 
@@ -30,14 +31,14 @@ class MemoryPhone(Phone):
         super().__init__()
         self.account = BotAccount("telegram", "http://127.0.0.1:9", "1:made-up", "7")
         self.events: list[Event] = []
-        self.name = "owner"
         self.others: dict[str, MemoryPhone] = {}
         self.bot = MemoryBot(self)
 
-    def add_user(self, name: str = "manager") -> MemoryPhone:
-        other = MemoryPhone()
+    def add_user(self, name: str = "manager") -> Self:
+        other = copy.copy(self)
+        Phone.__init__(other)
         other.account = replace(self.account, user=str(1001 + len(self.others)))
-        other.name, other.events = name, self.events
+        other.name = name
         self.others[other.account.user] = other
         return other
 
@@ -150,6 +151,9 @@ class MemoryBot(Bot):
         self._chat.typing_count += 1
 
     def start_pairing(self, code: str) -> str:
+        return code
+
+    def describe_invitation(self, code: str) -> str:
         return code
 
     def list_private_messages(self) -> list[PrivateMessage]:

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Literal, Self
 
 from peer.channels.wire import BotAccount
 from tests.support.polling import wait_until
@@ -38,6 +38,7 @@ class Phone(ABC):
 
     Attributes:
         account: The bot, paired with the owner.
+        name: The user's name.
         messages: The bot's messages to the owner, oldest first.
         commands: The bot's menu.
         typing_count: How often the bot has shown that it types.
@@ -50,6 +51,7 @@ class Phone(ABC):
     account: BotAccount
 
     def __init__(self) -> None:
+        self.name = "owner"
         self.messages: list[ShownMessage] = []
         self.commands: dict[str, str] = {}
         self.typing_count = 0
@@ -78,6 +80,10 @@ class Phone(ABC):
             f"{service}.token": str(path),
             "telegram.chat" if service == "telegram" else "discord.user": self.account.user,
         }
+
+    @abstractmethod
+    def add_user(self, name: str = "manager") -> Self:
+        """Return the phone of another user of the bot. There, the origin "owner" is that user."""
 
     @abstractmethod
     def type(

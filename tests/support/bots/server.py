@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import threading
 import time
 from abc import abstractmethod
@@ -34,6 +35,8 @@ class LocalServer(Phone):
         self.rate_limit = (30, 1.0)
         self.limited_count = 0
         self.contents: list[bytes] = []
+        self._root = self  # The owner's phone, which has the state of the service.
+        self._others: dict[str, Self] = {}
         self._window_end_s = 0.0
         self._remaining = 0
 
@@ -57,6 +60,17 @@ class LocalServer(Phone):
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
+
+    def add_user(self, name: str = "manager") -> Self:
+        other = copy.copy(self)
+        Phone.__init__(other)
+        other.name = name
+        other.account = replace(self.account, user=str(1001 + len(self._others)))
+        self._others[other.account.user] = other
+        return other
+
+    def _find_phone(self, user: str) -> Self | None:
+        return self if user == self.account.user else self._others.get(user)
 
     @property
     @abstractmethod

@@ -75,14 +75,16 @@ class TelegramServer(LocalServer):
     def press_data(self, message: ShownMessage, data: str, *, origin: Origin = "owner") -> None:
         source = self.build_message(origin)
         shown = self._describe(message) | ({"chat": source["chat"]} if origin == "group" else {})
-        query = {"id": str(next(self._ids)), "from": source["from"], "chat_instance": "1"}
+        query_id = f"{source['from']['id']}-{next(self._ids)}"
+        query = {"id": query_id, "from": source["from"], "chat_instance": "1"}
         self.add_update(callback_query=query | {"message": shown, "data": data})
 
     def build_message(self, origin: Origin = "owner") -> Json:
         """Return the fields that every message has."""
         user = 666 if origin == "stranger" else int(self.account.user)
         chat = {"id": -5, "type": "group"} if origin == "group" else {"id": user, "type": "private"}
-        sender = {"id": user, "is_bot": False, "first_name": origin}
+        name = self.name if origin == "owner" else origin
+        sender = {"id": user, "is_bot": False, "first_name": name}
         return {
             "message_id": next(self._ids),
             "date": int(time.time()),
@@ -92,9 +94,10 @@ class TelegramServer(LocalServer):
 
     def add_update(self, **fields: Any) -> None:
         async def add() -> None:
-            self.updates.append({"update_id": self.next_update_id, **fields})
-            self.next_update_id += 1
-            self._end_poll(is_conflict=False)
+            root = self._root
+            root.updates.append({"update_id": root.next_update_id, **fields})
+            root.next_update_id += 1
+            root._end_poll(is_conflict=False)
 
         self._run(add())
 
@@ -133,21 +136,26 @@ class TelegramServer(LocalServer):
             return web.json_response(error.body, status=error.body["error_code"])
 
     async def _call(self, method: str, fields: Json, files: dict[str, bytes]) -> Any:
-        _require(str(fields.get("chat_id", "")) in ("", self.account.user), "chat not found")
+        phone = self._find_phone(str(fields.get("chat_id", self.account.user)))
+        if phone is None:
+            raise ApiError(400, "Bad Request: chat not found")
+        if phone.is_blocked and "chat_id" in fields:
+            raise ApiError(403, "Forbidden: bot was blocked by the user")
         match method:
             case "getUpdates":
                 return await self._get_updates(fields)
             case "sendMessage" | "sendDocument":
-                return self._show(fields, files)
+                return phone._show(fields, files)
             case "editMessageReplyMarkup":
-                (message,) = (each for each in self.messages if each.id == fields["message_id"])
+                (message,) = (each for each in phone.messages if each.id == fields["message_id"])
                 _require(message.buttons != _read_buttons(fields), "message is not modified")
                 message.buttons = _read_buttons(fields)
-                return self._describe(message)
+                return phone._describe(message)
             case "answerCallbackQuery":
-                self.acknowledged_count += 1
+                user = fields["callback_query_id"].partition("-")[0]
+                (self._find_phone(user) or self).acknowledged_count += 1
             case "sendChatAction":
-                self.typing_count += 1
+                phone.typing_count += 1
             case "setMyCommands":
                 menu = {each["command"]: each["description"] for each in fields["commands"]}
                 _require(all(name.isidentifier() for name in menu), "invalid command")
@@ -188,7 +196,7 @@ class TelegramServer(LocalServer):
         return self.updates[:100]
 
     def _show(self, fields: Json, files: dict[str, bytes]) -> Json:
-        if wait_s := self._count_message():
+        if wait_s := self._root._count_message():
             raise ApiError(429, "Too Many Requests", parameters={"retry_after": math.ceil(wait_s)})
         text = fields.get("caption" if files else "text", "")
         units = text.encode("utf-16-le")
