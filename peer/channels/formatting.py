@@ -106,7 +106,7 @@ def _attach_files(bot: Bot, message: OutgoingMessage, source: Notification) -> O
             files.append(OutgoingFile(file.name, file.read()))
         except SomaError as error:
             notes.append(f"The file {one_line(file.name, 80)} was not sent: {error.problem}.")
-    if notes:
+    if notes and not source.person:
         notes.append(f"On your computer, run `peer message show {source.message_id[:8]} --save .`")
     return message._replace(text="\n\n".join([message.text, *notes]), files=files)
 

@@ -65,8 +65,8 @@ def list_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
 def list_person_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
     """Return a channel for each invited person, through the latest bot of their service."""
     own = list_accounts(peer.settings)
-    accounts = [*own, *(account for _, account in list_shared_accounts(peer))]
-    bots = {each.service: each for each in sorted(accounts[::-1], key=lambda bot: bot.paired_at)}
+    accounts = [*(account for _, account in list_shared_accounts(peer)), *own]
+    bots = {each.service: each for each in sorted(accounts, key=lambda bot: bot.paired_at)}
     channels = []
     for person in list_joined(peer):
         if person.service and (bot := bots.get(person.service)):
@@ -75,7 +75,7 @@ def list_person_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
                 channel._replace(
                     name=f"{person.name} on {bot.label}",
                     state_key=identify_person(person),
-                    remedy=f"ask {person.name} to unblock the bot, or run `peer channel remove {person.name}`",
+                    remedy=f"ask them to unblock the bot, or run `peer channel remove {person.name}`",
                     is_own=bot in own,
                     person=person.name,
                     bot_key=identify_target(bot),

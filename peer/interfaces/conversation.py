@@ -3,6 +3,7 @@
 The terminal, the chat services and the dashboard share this module. A *conversation* is all mail
 between an agent and its owner in person, whichever machine wrote or received it. Only the agent has
 all of that, so a machine reads the agent's records or its copy of them, and adds its own mail.
+Each invited `person` has a separate conversation, and the functions take their name.
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.replication.receive import refresh_copies
+from peer.agents.requests.records import list_own_agents
 from peer.agents.requests.store import RequestStore
 from peer.agents.runner.control import apply_control
 from peer.agents.status import AgentSummary, list_agents, open_agent_records, open_local_agents
@@ -48,7 +51,9 @@ _BREAK_MS = 6 * HOUR_MS
 _RECENT_MESSAGES = 10
 
 
-def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Message]:
+def list_conversation(
+    host: LocalPeer, name: str, limit: int = 50, person: str = ""
+) -> list[Message]:
     """Return the last `limit` messages between an agent and its owner, oldest first.
 
     Only this home is read; `refresh_copies` and a tick bring it up to date. A message that another
@@ -56,8 +61,8 @@ def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Messa
     """
     machines = [host.address, *map(host.full_address, list_own_machines(host))]
     with open_agent_records(host, name) as agent:
-        recorded = _list_mail(agent, machines, limit) if agent else []
-    own = _list_mail(host, [host.full_address(name)], limit)
+        recorded = _list_mail(agent, machines, limit, person) if agent else []
+    own = _list_mail(host, [host.full_address(name)], limit, person)
     by_id = {message.id: message for message in (*recorded, *own)}
     # A clock that is behind must not put a reply before its message.
     times: dict[str | None, str] = {}
@@ -72,7 +77,21 @@ def list_conversation(host: LocalPeer, name: str, limit: int = 50) -> list[Messa
     return sorted(messages, key=lambda message: times[message.id])[-limit:]
 
 
-def find_last_messages(host: LocalPeer) -> dict[str, Message | None]:
+def list_agents_naming(host: LocalPeer, person: str, *, as_approver: bool = False) -> list[str]:
+    """Return the owner's agents that list a person in `people`, or else in any `approvers`."""
+    names = []
+    for name in sorted(list_own_agents(host)):
+        with suppress(SomaError), open_agent_records(host, name) as agent:
+            config = load_agent_config(agent.home) if agent else None
+            lists = [each.approvers for each in config.connections] if config else []
+            if config and any(
+                person in each for each in (lists if as_approver else [config.people])
+            ):
+                names.append(name)
+    return names
+
+
+def find_last_messages(host: LocalPeer, person: str = "") -> dict[str, Message | None]:
     """Return for each of the owner's agents its last message, or None if that has a reply."""
     authorization = get_authorization(host)
     machines = {host.name, *list_own_machines(host)}
@@ -80,10 +99,11 @@ def find_last_messages(host: LocalPeer) -> dict[str, Message | None]:
     if (machines - {host.name}).intersection(hosts.values()):
         refresh_copies(host)
     names = [name for name in sorted(hosts) if hosts[name] in machines]
+    names = list_agents_naming(host, person) if person else names
     messages: dict[str, Message | None] = dict.fromkeys(names)
     for name in names:
         with suppress(SomaError):  # One damaged agent must not hide the others.
-            recent = list_conversation(host, name, _RECENT_MESSAGES)
+            recent = list_conversation(host, name, _RECENT_MESSAGES, person)
             for message in [each for each in recent if not is_cancellation_notice(each)][-1:]:
                 messages[name] = message if message.sender == name else None
     return messages
@@ -94,8 +114,8 @@ def is_cancellation_notice(message: Message) -> bool:
     return message.auto and "is_cancellation" in message.details
 
 
-def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int) -> list[Message]:
-    stored = peer.home.messages.list_exchanged(addresses, limit)
+def _list_mail(peer: LocalPeer, addresses: Sequence[str], limit: int, person: str) -> list[Message]:
+    stored = peer.home.messages.list_exchanged(addresses, limit, person)
     return Mailbox(peer.home, peer.identity).to_messages(stored[::-1])
 
 
@@ -130,6 +150,7 @@ def send_to_agent(
     reply_to: str = "",
     may_answer: bool = True,
     in_transaction: Callable[[], None] | None = None,
+    person: str = "",
 ) -> Sent:
     """Continue the conversation with an agent, and start its turn if it runs on this machine.
 
@@ -144,19 +165,24 @@ def send_to_agent(
         reply_to: The start of the id of a request, or of one of its messages. The text joins it.
         may_answer: False leaves an open question open, as for a text that someone else wrote.
         in_transaction: Called in the transaction that stores the message.
+        person: The invited person who writes, or "" for the owner.
 
     Raises:
         NotFoundError: The agent or the message is unknown.
         SomaError: The message is refused; see `send_items`.
     """
-    _require_agent(name, get_authorization(host).list_agents())
+    require_agent(host, name, person)
     text = validate_text(text)
     if get_authorization(host).get_host(name) != host.name:
         refresh_copies(host)
-    named = _find_named_parent(host, name, reply_to) if reply_to else _choose_parent(host, name)
+    named = (
+        _find_named_parent(host, name, reply_to, person)
+        if reply_to
+        else _choose_parent(host, name, person)
+    )
     parent, request_id = (None, named) if isinstance(named, str) else (named, None)
     is_answer = parent is not None and _awaits_answer(host, name, parent)
-    if is_answer and not may_answer:
+    if is_answer and not (may_answer and parent and parent.details.get("to_person", "") == person):
         parent, is_answer = None, False
     body: Body = Question(text=text, quote=quote or None, is_chat=True)
     if is_answer:
@@ -176,6 +202,7 @@ def send_to_agent(
         thread=parent.thread if parent else request_id,
         files=attachments,
         in_transaction=commit,
+        from_person=person,
     )
     with suppress(SomaError):  # The message is stored, and the next tick starts the turn.
         tick_unattended_agents(host)
@@ -189,14 +216,23 @@ def describe_sent(peer: LocalPeer, sent: Sent) -> str:
     return "\n".join([states[sent.state], *sent.warnings, *obstacles])
 
 
+def require_agent(host: LocalPeer, name: str, person: str = "") -> None:
+    """Raise `NotFoundError` unless the owner, or else an invited person, can write to an agent."""
+    if not person:
+        _require_agent(name, get_authorization(host).list_agents())
+    elif name not in (names := list_agents_naming(host, person)):
+        remedy = f"choose from {', '.join(names)}" if names else "ask the owner to add you to one"
+        raise NotFoundError(f"you cannot write to {one_line(name, 40) or 'any agent'}", remedy)
+
+
 def _require_agent(name: str, names: Sequence[str]) -> None:
     if name not in names:
         remedy = f"choose from {', '.join(names)}" if names else "add one with `peer agent add`"
         raise NotFoundError(f"there is no agent named {one_line(name, 40)}", remedy)
 
 
-def _choose_parent(host: LocalPeer, name: str) -> Message | None:
-    messages = list_conversation(host, name, _LONG_THREAD_MESSAGES)
+def _choose_parent(host: LocalPeer, name: str, person: str) -> Message | None:
+    messages = list_conversation(host, name, _LONG_THREAD_MESSAGES, person)
     if not messages:
         return None
     last = messages[-1]
@@ -205,13 +241,14 @@ def _choose_parent(host: LocalPeer, name: str) -> Message | None:
     return find_open_question(host, name, messages) or (None if is_over else last)
 
 
-def _find_named_parent(host: LocalPeer, name: str, prefix: str) -> Message | str:
+def _find_named_parent(host: LocalPeer, name: str, prefix: str, person: str) -> Message | str:
     """Return a message, or else the id of a request that has none, such as a routine's run."""
     with open_agent_records(host, name) as agent:
         for peer in filter(None, (host, agent)):
-            if stored := find_message(peer, prefix):
+            stored = find_message(peer, prefix)
+            if stored and person in ("", stored.from_person, stored.to_person):
                 return Mailbox(peer.home, peer.identity).to_message(stored)
-        ids = agent.home[RequestStore].list_request_ids(prefix) if agent else []
+        ids = agent.home[RequestStore].list_request_ids(prefix) if agent and not person else []
     if len(ids) == 1:
         return ids[0]
     raise NotFoundError(

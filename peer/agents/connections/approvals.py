@@ -48,7 +48,12 @@ from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import format_minute, format_timestamp, one_line, truncate
-from peer.trust.approvals.kinds import ApprovalKind, build_approval, require_approval
+from peer.trust.approvals.kinds import (
+    ROUTINE_PREFIX,
+    ApprovalKind,
+    build_approval,
+    require_approval,
+)
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
@@ -243,7 +248,7 @@ def _build_approvals(
         title = title or agent.home[MailStore].find_title(request_id)
         requester = ""
         if request := requests.get(request_id):
-            routine = request.routine and f"the routine {request.routine}"
+            routine = request.routine and ROUTINE_PREFIX + request.routine
             requester = agent.short_name(request.requester) if request.requester else routine
         yield replace(
             approval,

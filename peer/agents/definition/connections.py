@@ -78,10 +78,11 @@ def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
         return {key: parse_oauth(table, _parse_url)}
     if key == "reads":
         return {key: tuple(parse_read(text, is_http="url" in table) for text in value)}
-    if key == "tools":
-        return {key: _parse_tools(value, is_http="url" in table)}
-    if key == "approvers":
-        return {key: parse_people(value)}
+    if key in ("tools", "approvers"):
+        is_tools = key == "tools"
+        return {
+            key: _parse_tools(value, is_http="url" in table) if is_tools else parse_people(value)
+        }
     if key == "idempotent":
         if value and "url" not in table:
             raise UsageError("an MCP server gets no Idempotency-Key", "remove it")

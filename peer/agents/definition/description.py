@@ -164,6 +164,15 @@ def _describe_linked_sharing(
         yield "show it no insights of linked clusters (--read-linked changes that)"
 
 
+def _list_people_risks(config: AgentConfig) -> Iterator[str]:
+    if config.people:
+        yield f"{', '.join(config.people)} can learn all that it knows, and make it use its rights"
+    for connection in config.connections:
+        for name in connection.approvers:
+            verbs = "ask for, correct" if name in config.people else "correct"
+            yield f"{name} can {verbs} and approve ANY call to {connection.name}"
+
+
 def list_risks(config: AgentConfig) -> Iterator[str]:
     """Yield a warning for each part of an agent that the sandbox does not confine."""
     if config.engines and config.is_unconfined:
@@ -180,13 +189,9 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "it answers no linked cluster until you run `peer agent add` with --answer-unconfined"
     elif config.answer_linked and not config.exports_insights:
         yield "it answers no linked cluster until you run `peer agent add` with --export"
-    if config.people:
-        yield f"{', '.join(config.people)} can learn all that it knows, and make it use its rights"
+    yield from _list_people_risks(config)
     for connection in config.connections:
         yield from list_connection_risks(connection)
-        for name in connection.approvers:
-            verbs = "ask for, correct" if name in config.people else "correct"
-            yield f"{name} can {verbs} and approve ANY call to {connection.name}"
         if connection.mcp_command and not config.has_sandbox:
             yield f"the server {connection.name} runs WITHOUT the sandbox, and can reach any host"
     if config.reads_web and config.engines:

@@ -77,7 +77,12 @@ def resolve_recipients(
         UsageError: A name is malformed or ambiguous, or the sender addresses itself.
         NotFoundError: There is no such member, no link to its cluster, or no such local session.
     """
-    return list(dict.fromkeys(_resolve_text(peer, authorization, text, parent) for text in texts))
+    recipients = (
+        _resolve_person(peer, authorization, text, parent)
+        or _resolve_text(peer, authorization, text, parent)
+        for text in texts
+    )
+    return list(dict.fromkeys(recipients))
 
 
 def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) -> tuple[str, ...]:
@@ -141,13 +146,6 @@ def _get_advice(peer: LocalPeer, address: str) -> str | None:
 def _resolve_text(
     peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
 ) -> Recipient:
-    if parent and parent.from_person and text in (parent.author, parent.from_person):
-        if not parent.is_local:  # The reply is for the person, and not for the signer's user.
-            return Recipient(
-                resolve_recipient(peer, authorization, parent.author), person=parent.from_person
-            )
-    if authorization.find_member(text) is None and text in list_named_people(peer.home):
-        return _resolve_person(peer, authorization, text)
     name, slash, session = text.partition("/")
     if slash:
         if name == ALL:
@@ -177,16 +175,26 @@ def _resolve_text(
     return Recipient(parent.author, head.from_session if head and is_shown else None)
 
 
-def _resolve_person(agent: LocalPeer, authorization: Authorization, name: str) -> Recipient:
-    """Address a person whom an agent names through its host, which sends the message on."""
+def _resolve_person(
+    peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
+) -> Recipient | None:
+    """Return the invited person who is meant, or None. The sender's machine delivers to them."""
+    host = peer.full_address(authorization.get_host(peer.name) or peer.name)
+    name = parent.from_person if parent and not parent.is_local else ""
+    if parent and name and text in (parent.author, name):
+        is_member = authorization.admits(parent.author)  # Another machine may read the bot now.
+        return Recipient(parent.author if is_member else host, person=name)
+    if host == peer.address or authorization.find_member(text):
+        return None
+    if text not in list_named_people(peer.home):
+        return None
     from peer.trust.people import list_joined  # Few messages need it.
 
-    address = agent.full_address(authorization.get_host(agent.name))
-    with open_home_peer(agent, address) as host:
-        if host is None or all(person.name != name for person in list_joined(host)):
-            remedy = f"the owner can invite them with `peer channel invite {name}`"
-            raise NotFoundError(f"{name} is not in the chat, so nothing was sent", remedy)
-    return Recipient(address, person=name)
+    with open_home_peer(peer, host) as opened:
+        if opened is None or all(person.name != text for person in list_joined(opened)):
+            remedy = f"the owner can invite them with `peer channel invite {text}`"
+            raise NotFoundError(f"{text} is not in the chat, so nothing was sent", remedy)
+    return Recipient(host, person=text)
 
 
 def _validate_session_name(text: str) -> str:

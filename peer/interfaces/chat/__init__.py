@@ -10,6 +10,8 @@ buttons             The effect of a press.
 approvals           Show approvals, and decide one or several.
 corrections         Ask for the new text of a field.
 rules               Ask for the terms of a new rule, and list and revoke rules.
+people              The commands of an invited person.
+invitations         Invite and remove such a person.
 commands            The chat's commands.
 operation_commands  Those that are derived from operations.
 pairing             Connect a bot to its owner, for `peer config connect`.

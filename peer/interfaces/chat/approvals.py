@@ -32,7 +32,7 @@ from peer.channels.progress import Chat, Outcome
 from peer.home.caller import require_user
 from peer.home.text import format_count, one_line
 from peer.trust.approvals.decisions import list_pending
-from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind
+from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind, restrict_to_approver
 from peer.trust.approvals.store import Approval, DecisionOptions
 from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -57,6 +57,10 @@ def list_open(chat: Chat) -> list[Approval]:
         if approval.decider == "user"
         and (approval.kind == REMOTE_KIND or load_kind(chat.peer, approval.kind).is_shared)
     ]
+    if name := chat.person:
+        approvals = [
+            restrict_to_approver(each, name) for each in approvals if name in each.approvers
+        ]
     return sorted(approvals, key=lambda approval: approval.at)
 
 
@@ -135,7 +139,7 @@ def decide(chat: Chat, host: str, decision: UserDecision, commit: Callable[..., 
     if decision.is_lasting:
         on_its_way += f" The rule exists once {host} confirms it here."
     decided = decide_shown_approval(
-        chat.peer, host, decision, lambda: commit(on_its_way, **changes)
+        chat.peer, host, decision, lambda: commit(on_its_way, **changes), chat.person
     )
     if decided:
         commit(describe_outcome(decided), **changes)
@@ -161,7 +165,7 @@ def show_approvals(chat: Chat, ids: Sequence[str], outcome: Outcome) -> None:
         SomaError: An ID does not stand for exactly one open approval.
     """
     approvals = list_open(chat)
-    other_count = 0 if ids else len(list_pending(chat.peer)) - len(approvals)
+    other_count = 0 if ids or chat.person else len(list_pending(chat.peer)) - len(approvals)
     notes = [f"{other_count} more can be decided only with `peer approve`."] if other_count else []
     if ids:
         approvals = [*{each.id: each for each in (find_by_id(chat, id) for id in ids)}.values()]
@@ -201,7 +205,7 @@ def find_by_id(chat: Chat, id: str) -> Approval:
         UsageError: There are several, or it can be decided only on a computer.
     """
     matches = [each for each in list_open(chat) if each.id == id]
-    if not matches and id in map(format_id, list_pending(chat.peer)):
+    if not (matches or chat.person) and id in map(format_id, list_pending(chat.peer)):
         raise UsageError(
             f"a chat cannot decide {id}, and never uses your steward key", "run `peer approve`"
         )

@@ -31,7 +31,7 @@ def handle_press(chat: Chat, button_data: str, outcome: Outcome) -> bool:
             choose_agent(chat, outcome, name, [draft_id])
         case ["batch", batch_id, verdict]:
             approvals.decide_batch(chat, batch_id, outcome, approve=verdict == "y")
-        case ["revoke", rule_id, host_hash]:
+        case ["revoke", rule_id, host_hash] if not chat.person:
             rules.revoke_rule(chat, rule_id, host_hash, outcome)
             return False  # The other buttons are for other rules.
         case [verb, key, revision, argument]:
@@ -64,7 +64,7 @@ def _take_step(chat: Chat, approval: Approval, verb: str, argument: str, outcome
         case "approve":
             decision = build_decision(approval, DecisionOptions(corrections=texts), approve=True)
             approvals.decide_and_reply(chat, approval.sender, decision, outcome)
-        case "r":
+        case "r" if not chat.person:
             rules.continue_rule(chat, approval, argument, outcome)
         case "edit":
             corrections.ask_for_field(chat, approval, int(argument), outcome)
@@ -80,7 +80,9 @@ def _take_step(chat: Chat, approval: Approval, verb: str, argument: str, outcome
 
 def _decide_unchanged(chat: Chat, button_data: str, outcome: Outcome) -> None:
     """Apply Approve or Deny of an approval as the agent made it, which may have no copy here."""
-    hosts = {hash_name(name): name for name in (*list_own_machines(chat.peer), chat.peer.name)}
+    names = [*list_own_machines(chat.peer), chat.peer.name]
+    names += [approval.sender for approval in approvals.list_open(chat)]  # Other users' hosts.
+    hosts = {hash_name(name): name for name in names}
     parsed = parse_decision(button_data)
     if parsed is None or parsed[0] not in hosts:
         outcome.commit(format_reply(_OUT_OF_DATE))

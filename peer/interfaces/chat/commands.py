@@ -17,7 +17,7 @@ from peer.channels.notification import ChatCommand, ChatHooks
 from peer.channels.progress import Chat, Outcome
 from peer.home.extension_points import list_hooks
 from peer.home.text import format_count, format_known_cost, one_line
-from peer.interfaces.chat import approvals, corrections, drafts, operation_commands, rules
+from peer.interfaces.chat import approvals, corrections, drafts, operation_commands, people, rules
 from peer.interfaces.conversation import control_agents, describe_sent
 from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.request_commands import ARGUMENTS, find_joinable_request, run_requests_command
@@ -70,6 +70,9 @@ def handle_message(chat: Chat, event: Event, outcome: Outcome) -> None:
     event = event._replace(text=match[2].strip())
     if word in ("/ask", "/cancel", "/stop") and chat.load().prompts:
         chat.save(prompts={})  # The user has turned away from a correction.
+    if chat.person and word not in people.SHARED_COMMANDS:
+        people.run_command(chat, word, event.text, outcome)
+        return
     if word in ("/ask", "/reply"):
         _write(chat, word, event, outcome)
         return

@@ -17,10 +17,14 @@ from peer.channels.approval_messages import hash_name
 from peer.channels.bots.base import MAX_BUTTONS, Button, Event, OutgoingMessage, SendError
 from peer.channels.formatting import Reference, format_reply
 from peer.channels.progress import Chat, Draft, Outcome, Progress
-from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
-from peer.interfaces.conversation import SENT, describe_sent, find_last_messages, send_to_agent
-from peer.trust.governance.authorization import get_authorization
+from peer.interfaces.conversation import (
+    SENT,
+    describe_sent,
+    find_last_messages,
+    require_agent,
+    send_to_agent,
+)
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -46,12 +50,14 @@ def add_draft(chat: Chat, event: Event, outcome: Outcome, reference: Reference) 
         raise UsageError(f"{MAX_DRAFTS} messages are waiting", "send /ask AGENT, or /cancel")
     if len(event.files) > limits.attachments_max:
         raise UsageError(f"a message can have {limits.attachments_max} files", "send fewer")
-    last_messages = find_last_messages(chat.peer)
+    last_messages = find_last_messages(chat.peer, chat.person)
     likely = _list_likely_agents(progress, last_messages)
     candidates = [reference.agent] if reference.agent else likely or [*last_messages]
-    if not candidates:
+    if not (candidates or chat.person):
         raise NotFoundError("you have no agent", "add one with `peer agent add`, or see /help")
-    agent = _require_agent(chat.peer, candidates[0]) if len(candidates) == 1 else ""
+    agent = candidates[0] if len(candidates) == 1 else ""
+    if len(candidates) < 2:
+        require_agent(chat.peer, agent, chat.person)
     draft = Draft(
         hash_name(event.id),
         chat.peer.clock.wall_ms(),
@@ -96,14 +102,6 @@ def _get_ids(messages: Mapping[str, Message | None]) -> dict[str, str]:
     return {name: message.id for name, message in messages.items() if message}
 
 
-def _require_agent(peer: LocalPeer, name: str) -> str:
-    names = get_authorization(peer).list_agents()
-    if name not in names:
-        remedy = f"choose from {', '.join(names)}" if names else "add one with `peer agent add`"
-        raise NotFoundError(f"there is no agent named {one_line(name, 40)}", remedy)
-    return name
-
-
 def _describe_draft(draft: Draft) -> str:
     if draft.is_forwarded:
         return "the forwarded message"
@@ -123,13 +121,13 @@ def list_unaddressed(chat: Chat) -> list[str]:
 
 def choose_agent(chat: Chat, outcome: Outcome, name: str, draft_ids: Collection[str]) -> None:
     """Address some drafts, and later plain text, to an agent. Raise `NotFoundError` if unknown."""
-    _require_agent(chat.peer, name)
+    require_agent(chat.peer, name, chat.person)
     drafts = [
         draft._replace(agent=name) if draft.id in draft_ids else draft
         for draft in chat.load().drafts
     ]
     reply = None if draft_ids else format_reply(f"You are now talking to {name}.", name)
-    last_ids = _get_ids(find_last_messages(chat.peer))
+    last_ids = _get_ids(find_last_messages(chat.peer, chat.person))
     outcome.commit(reply, drafts=drafts, agent=name, last_messages=last_ids)
 
 
@@ -153,6 +151,7 @@ def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:
             quote=quote,
             attachments=attachments,
             reply_to=draft.reply_to,
+            person=chat.person,
             may_answer=not draft.is_forwarded,
             in_transaction=lambda: outcome.commit(format_reply("Queued.", draft.agent)),
         )

@@ -26,7 +26,12 @@ from peer.home.storage import state_keys
 from peer.interfaces.chat.mail import find_machine, list_mail
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.models import make_action_item
-from peer.trust.approvals.kinds import REMOTE_KIND, load_kind, suggest_decision
+from peer.trust.approvals.kinds import (
+    REMOTE_KIND,
+    load_kind,
+    restrict_to_approver,
+    suggest_decision,
+)
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine
@@ -93,6 +98,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
             entries.append(_describe_item(peer, item))
     for hooks in list_hooks(ChatHooks):
         entries = hooks.revise_notifications(peer, entries)
+    entries += [copy for entry in entries for copy in _copy_for_approvers(entry)]
     mail = list_mail(peer, agents, since_ms, open_mail)
     return [*(entry._replace(item=open_mail.get(entry.key)) for entry in mail), *entries]
 
@@ -173,6 +179,13 @@ def _describe_approval(
     )
 
 
+def _copy_for_approvers(entry: Notification) -> Iterator[Notification]:
+    for name in entry.approval.approvers if entry.approval else ():
+        assert entry.approval is not None
+        approval = restrict_to_approver(entry.approval, name)
+        yield entry._replace(text=describe_approval(approval).text, approval=approval, person=name)
+
+
 def _get_time_ms(entry: Notification) -> int:
     if entry.at_ms or not (entry.item and entry.item.since):
         return entry.at_ms or 2**62
@@ -189,6 +202,9 @@ def _apply_presence(
     watched = {name for name, agent in agents.items() if is_watched(agent)}
     written_ms = [time_ms for agent in agents.values() for time_ms in _list_user_times(peer, agent)]
     for entry in entries:
+        if entry.person:
+            yield entry
+            continue
         at_ms = _get_time_ms(entry)
         subject = entry.approval.id if entry.approval else entry.message_id
         may_be_read = entry.agent in watched or (is_waiting and entry.recipient == peer.name)

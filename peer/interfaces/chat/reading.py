@@ -1,6 +1,6 @@
 """Read a chat: handle each new event, send the drafts to their agents, and send the replies.
 
-An event's cursor is stored with its effect and its reply, or after an effect that can safely be
+An invited person's event goes to a `Chat` of their own. An event's cursor is stored with its effect and its reply, or after an effect that can safely be
 repeated. An event that fails is answered and passed. Replies wait in the home while the service is
 down, and a kill repeats at most one part of one.
 """
@@ -28,7 +28,9 @@ from peer.home.local_peer import LocalPeer
 from peer.interfaces.chat.buttons import handle_press
 from peer.interfaces.chat.commands import handle_message
 from peer.interfaces.chat.drafts import send_draft
+from peer.interfaces.chat.invitations import accept_code
 from peer.interfaces.conversation import SENT
+from peer.trust.people import list_joined
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 
@@ -88,24 +90,46 @@ def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], Non
 def _run_round(chat: Chat) -> None:
     """Do all that is due. Raise `SendError` if the events cannot be fetched."""
     for _ in range(_MAX_PAGES):  # Anyone can write to a bot, and the next round may be a tick away.
-        events = _receive_events(chat)
-        for event in events:
-            if event.has_content or event is events[-1]:
-                _handle_event(chat, event)
-        if len(events) < _LONG_PAGE_EVENTS:
+        if not _handle_page(chat):
             break
     # A "stop" among these events has discarded the messages before it, which never start a turn.
-    _send_drafts(chat)
+    for each in (chat, *_open_people(chat).values()):
+        _send_drafts(each)
+        _try_replies(each)
+
+
+def _open_people(chat: Chat) -> dict[str, Chat]:
+    """Let the bot read the present people, and return their chats by the service's user ID."""
+    people = list_joined(chat.peer, chat.bot.account.service)
+    chat.bot.people = {person.user: person.start for person in people}
+    return {person.user: chat.open_for(person) for person in people}
+
+
+def _handle_page(chat: Chat) -> bool:
+    """Handle the next events of all of a bot's chats, and return whether more may follow."""
+    chats = _open_people(chat) | {"": chat}
+    events = _receive_events(chat)
+    for event in events:
+        if event.invitation:
+            if accept_code(chat, event.invitation, Outcome(chat, cursor=event.cursor)):
+                return True  # The newcomer's further messages were read as a stranger's.
+        elif event.has_content or event is events[-1]:
+            _handle_event(chats[event.user], event)
+    return len(events) >= _LONG_PAGE_EVENTS
+
+
+def _try_replies(chat: Chat) -> None:
     if 0 < chat.load().retry_at_ms - chat.peer.clock.wall_ms() <= HOUR_MS:
         return
+    failure = None
     try:
         _send_replies(chat)
     except SendError as error:  # Commands still work, so reading must not back off.
         if error.retry_after_ms:
             chat.save(retry_at_ms=chat.peer.clock.wall_ms() + min(error.retry_after_ms, HOUR_MS))
-        _report_state(chat.peer, chat.bot.account, error)
-    else:
-        _report_state(chat.peer, chat.bot.account, None)
+        failure = error
+    if not chat.person:  # The channel of a person's notifications reports that it is unreachable.
+        _report_state(chat.peer, chat.bot.account, failure)
 
 
 def _receive_events(chat: Chat) -> list[Event]:
@@ -172,7 +196,8 @@ def _send_replies(chat: Chat) -> None:
             if index + 1 < len(parts):
                 chat.save(sent_part_count=index + 1)
         chat.save(replies=later, sent_part_count=0)
-        end_backoff(chat.peer, identify_target(chat.bot.account))
+        if not chat.person:
+            end_backoff(chat.peer, identify_target(chat.bot.account))
         if reply.text == SENT and not later:
             chat.bot.show_typing()
 

@@ -17,7 +17,7 @@ from peer.channels.scan import READ_LOCK, is_scan_due
 from peer.channels.silence import has_dead_host
 from peer.channels.state_keys import NOTIFICATION_DUE_AT, NOTIFIER_STATE
 from peer.channels.target_state import HANDOVER_MS, load_progress
-from peer.channels.targets import list_channels
+from peer.channels.targets import list_channels, list_person_channels
 from peer.channels.wire import NotifierState
 from peer.home import lock
 from peer.home.clock import sleep_ms
@@ -103,7 +103,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     mark = notification_scan.mark_scan_start(peer)
     activities = [hooks.assess_activity(peer) for hooks in list_hooks(ChatHooks)]
     with ExitStack() as stack:
-        channels = list_channels(peer, stack)
+        channels = [*list_channels(peer, stack), *list_person_channels(peer, stack)]
         times_ms = _serve_channels(peer, channels, retry_now) if channels else []
     is_alone = bool(channels) and any(each.lacks_standby for each in activities)
     flush_outbox(peer, notifiers.publish_state(peer, lacks_standby=is_alone))
@@ -155,8 +155,8 @@ def _select_for_channel(
     entries: Sequence[Notification],
 ) -> Iterator[Notification]:
     """Yield this machine's news, and for its own target the news that others cannot send there."""
-    target = channel.state_key
-    progress = load_progress(peer, target)
+    target = channel.bot_key or channel.state_key
+    progress = load_progress(peer, channel.state_key)
     serving = {address for address, state in states.items() if target in state.targets}
     is_shared = target in notifiers.identify_targets(*states.values())
     # A machine that has since been removed or restored has sent its messages at the time.
@@ -164,6 +164,8 @@ def _select_for_channel(
     known_at_ms = progress.since_ms + HANDOVER_MS
     is_new = is_shared and peer.clock.wall_ms() < known_at_ms
     for entry in entries:
+        if entry.person != channel.person:
+            continue
         if entry.is_chat_only and not (channel.is_chat and channel.is_own):
             continue
         missing = entry.senders - serving - (former if is_shared and entry.at_ms else set())

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
 
 ID_CHARS = 8
+ROUTINE_PREFIX = "the routine "  # It starts `Approval.requester` for a routine's run.
 _SALT_BYTES = 16
 
 
@@ -254,9 +255,9 @@ def format_id(approval: Approval) -> str:
 def restrict_to_approver(approval: Approval, name: str) -> Approval:
     """Return an approval as one of its approvers sees it (PEOPLE-4).
 
-    It offers no rule, and quotes no message of another requester. A routine's title has a space.
+    It offers no rule, and does not quote another requester's message.
     """
-    may_read_title = approval.requester == name or " " in approval.requester
+    may_read_title = approval.requester == name or approval.requester.startswith(ROUTINE_PREFIX)
     title = approval.request_title if may_read_title else ""
     return replace(approval, request_title=title, details=approval.details | {"lasting": ""})
 
