@@ -75,7 +75,7 @@ def list_person_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
                 channel._replace(
                     name=f"{person.name} on {bot.label}",
                     state_key=identify_person(person),
-                    remedy=f"ask them to unblock the bot, or run `peer channel remove {person.name}`",
+                    remedy=f"have them unblock the bot, or run `peer channel remove {person.name}`",
                     is_own=bot in own,
                     person=person.name,
                     bot_key=identify_target(bot),

@@ -135,6 +135,11 @@ class Message(JsonModel):
         return f"{name} (unverified)" if self.details.get("unverified") else name
 
     @property
+    def recipient_label(self) -> str:
+        """The invited person for whom it is meant, or else `to`."""
+        return str(self.details.get("to_person", self.to))
+
+    @property
     def is_by_local_user(self) -> bool:
         """Whether the local peer wrote it, and not through one of its agents."""
         return self.trust == "own" and self.details.keys().isdisjoint(["agent", "from_person"])

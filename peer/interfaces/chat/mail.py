@@ -21,9 +21,12 @@ from peer.interfaces.conversation import is_cancellation_notice
 from peer.interfaces.views.questions import is_for_user
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine
+from peer.trust.people import list_joined
+from peer.trust.policy import list_own_machines
 from soma_protocol import HOUR_MS
 
 _KINDS = ("note", "question", "answer", "alert")
+_MAX_SCANNED_ITEMS = 2_000
 _AWAITED_REPLY_MS = HOUR_MS  # A reply that comes this soon passes the quiet hours.
 
 
@@ -49,8 +52,11 @@ def list_mail(
         recent = author.home.messages.list_written_since(since_ms)
         for message in _add_open_messages(author, recent, open_ids):
             is_written_here = message.is_local and message.row_id >= first_row_id
-            if is_written_here and _is_reported_by_author(peer, author, message):
+            if is_written_here and message.to_person:
+                yield from _report_to_person(peer, author, message)
+            elif is_written_here and _is_reported_by_author(peer, author, message):
                 yield _build_notification(peer, author, message)
+    yield from _list_relayed_to_people(peer, since_ms)
     recent = peer.home.messages.list_unread_since(since_ms)
     for message in _add_open_messages(peer, recent, open_ids):
         # Requests and escalations have action items.
@@ -63,6 +69,27 @@ def list_mail(
             continue
         if load_readable_head(message):
             yield from _report_received(peer, message, machine, is_open=message.id in open_ids)
+
+
+def _report_to_person(
+    peer: LocalPeer, holder: LocalPeer, message: StoredMessage
+) -> Iterator[Notification]:
+    is_sent = message.state not in ("held", "dropped")
+    if is_sent and message.kind in _KINDS and load_readable_head(message):
+        entry = _build_notification(peer, holder, message)
+        is_urgent = entry.is_urgent or not entry.agent  # A machine reports a failed decision.
+        yield entry._replace(person=message.to_person, reply="", is_seen=False, is_urgent=is_urgent)
+
+
+def _list_relayed_to_people(peer: LocalPeer, since_ms: int) -> Iterator[Notification]:
+    """Yield the people's mail from the user's other machines, which may not reach the bot."""
+    if not (list_own_machines(peer) and list_joined(peer)):
+        return
+    for message in peer.home.messages.list_received_for_people(since_ms, _MAX_SCANNED_ITEMS):
+        machine = find_machine(peer, peer.short_name(message.author))
+        if machine != peer.address and is_own_machine(peer, machine):
+            for entry in _report_to_person(peer, peer, message):
+                yield entry._replace(senders=frozenset([machine]))
 
 
 def _add_open_messages(

@@ -1,8 +1,8 @@
 """Read a chat: handle each new event, send the drafts to their agents, and send the replies.
 
-An invited person's event goes to a `Chat` of their own. An event's cursor is stored with its effect and its reply, or after an effect that can safely be
+An event's cursor is stored with its effect and its reply, or after an effect that can safely be
 repeated. An event that fails is answered and passed. Replies wait in the home while the service is
-down, and a kill repeats at most one part of one.
+down, and a kill repeats at most one part of one. Each invited person has a `Chat` of their own.
 """
 
 from __future__ import annotations

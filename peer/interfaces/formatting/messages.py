@@ -129,7 +129,7 @@ def _format_sender(author: str, via: Sequence[str]) -> str:
 def _format_recipient(message: Message) -> str:
     """Format the recipient with the session that has the message, or else the one that it names."""
     session = message.details.get("session") or message.details.get("to_session")
-    recipient = f"{message.to}/{session}" if session else message.to
+    recipient = f"{message.to}/{session}" if session else message.recipient_label
     return sanitize_line(recipient)
 
 

@@ -84,7 +84,7 @@ def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
 
 def is_for_user(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether a message is for a steward or from an agent, and is meant for no session."""
-    head = load_readable_head(message)
+    head = None if message.to_person else load_readable_head(message)
     if head is not None and _is_from_trusted_turn(peer, message):
         is_for_session = get_routing(peer.home, head.re or "").sender_id is not None
         return not (is_for_session or is_agent_home(peer.home))

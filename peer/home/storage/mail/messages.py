@@ -206,6 +206,16 @@ class MessageStore(Store):
             since_ms,
         )
 
+    def list_received_for_people(self, since_ms: int, max_scanned: int) -> list[StoredMessage]:
+        """Return the mail for invited people among the last items, from a wall-clock time on."""
+        return self._select_visible(
+            "item.row_id > (SELECT max(row_id) FROM item) - ? AND +item.is_local = 0"
+            " AND item.stored_at >= ? AND instr(item.data, ?) ORDER BY item.row_id",
+            max_scanned,
+            since_ms,
+            b'"to_person":"',
+        )
+
     def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
         """Return the direct questions that have no later reply and are not withdrawn, newest first.
 

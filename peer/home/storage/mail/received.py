@@ -330,6 +330,9 @@ class ReceivedStore(Store):
             " processed_at = excluded.processed_at WHERE state = 'new'",
             rows,
         )
+        # An invited person's mail only passes through, so it never waits in the user's inbox.
+        if person_ids := [(now_ms, item.id) for _, item in items if item.head.to_person]:
+            self._db.write_many("UPDATE item SET read_at = ? WHERE id = ?", person_ids)
         if stream.audience == "all" and stored_count < len(rows):
             # A republished item is now vouched for by this page's key, not by a revoked one.
             self._db.write_many(

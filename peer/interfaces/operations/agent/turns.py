@@ -93,7 +93,11 @@ def _show_copied_log(
         summary, messages = read_turn_messages(agent, turn)
     *lines, _ = _format_turns(copy.name, [summary])
     for message in messages:
-        lines.append(output.bold(output.sanitize_line(f"{message.sender} to {message.to}")))
+        lines.append(
+            output.bold(
+                output.sanitize_line(f"{message.sender_label} to {message.recipient_label}")
+            )
+        )
         lines += format_quoted_text(message.text)
     value = summary.to_json() | {"messages": [message.to_json() for message in messages]}
     return Result(value, lines, [source, f"its briefing, output and diff are on {copy.machine}"])
