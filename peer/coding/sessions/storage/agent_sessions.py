@@ -120,6 +120,11 @@ class RoutedMessage(NamedTuple):
     parent_wake_depth: int | None
     is_from_turn: int
 
+    @property
+    def from_person(self) -> str:
+        """Always "", because only agents name people. For a session, the signer is the sender."""
+        return ""
+
 
 _SELECT_SESSIONS = f"SELECT id, {', '.join(AgentSession._fields[1:])} FROM agent_session"
 
