@@ -130,7 +130,9 @@ class _Operations(Protocol):
     ) -> Sent: ...
     def recall(self, query: str, *, limit: int) -> RecallResult: ...
     def rate(self, id: str, verdict: Verdict, *, reason: str) -> Sent: ...
-    def alert(self, text: str, *, severity: Severity = ..., resolve: str = ...) -> Sent: ...
+    def alert(
+        self, text: str, *, severity: Severity = ..., to: str = ..., resolve: str = ...
+    ) -> Sent: ...
 
 
 # Users see `Turn[Peer]`. The class `Peer` lies above this package, so the callers supply it.
@@ -472,12 +474,19 @@ class Turn(Generic[PeerT]):
         """
         self._operations.rate(insight_id, verdict, reason=reason)
 
-    def alert(self, text: str, severity: Severity = "critical") -> str:
-        """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
-        return self._operations.alert(text, severity=severity).ids[0]
+    def alert(self, text: str, severity: Severity = "warn", *, to: str = "all") -> str:
+        """Raise an alert, and return its id.
+
+        Args:
+            text: The problem.
+            severity: A `critical` alert passes quiet hours, and starts a turn of each agent that
+                gets it.
+            to: A peer's name, such as the owner's, or `all`.
+        """
+        return self._operations.alert(text, severity=severity, to=to).ids[0]
 
     def resolve_alert(self, id: str, text: str = "resolved") -> None:
-        """Tell everyone that the problem of one of the agent's own alerts is over.
+        """Tell its recipients that the problem of one of the agent's own alerts is over.
 
         Raises:
             NotFoundError: The id is unknown.

@@ -44,7 +44,7 @@ from peer import Turn
 
 def turn(turn: Turn) -> str:
     if any(message.kind == "question" for message in turn.messages):
-        turn.alert("The export fails: the ledger is locked.")
+        turn.alert("The export fails: the ledger is locked.", "critical")
     return "Checked."
 """
 # nanobot downloads a vocabulary to count tokens. One token per byte needs no network.

@@ -123,7 +123,9 @@ def test_five_idle_agents_leave_their_owner_alone_for_days(make_team) -> None:
 
 @pytest.mark.costly
 def test_critical_alert_of_an_agent_opens_one_problem_in_the_team(make_team) -> None:
-    team = make_team(ops=lambda turn: turn.alert("The shop is down."), sales=lambda turn: None)
+    team = make_team(
+        ops=lambda turn: turn.alert("The shop is down.", "critical"), sales=lambda turn: None
+    )
     team.api().send("ops", "Check the shop.")
     team.run(3)
     assert (list_items(team), list_items(team, "sales")) == ([("message", "ops")], [])

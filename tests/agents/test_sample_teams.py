@@ -21,6 +21,7 @@ from peer.agents.definition import engine_keys as definition
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.agents.web import fetch
+from tests.support import homes
 from tests.support.agent_machines import ADD, Machine, create_laptop
 from tests.support.agents.model_replies import build_call, build_reply, respond_in_order
 from tests.support.peer_cli import PeerCli
@@ -205,10 +206,15 @@ def test_monitor_reports_each_change_once_and_wakes_the_model_only_for_a_failure
         script.update(save_state=die_after_sending)
         assert run_check() == (["FAILING"], True)
         assert run_check() == (["FAILING"], False)
-        assert run_check() == (["FAILING", "RECOVERED"], False)
+        [alarm] = (row for row in laptop("inbox", "--json").json if row["from"] == "monitor")
+        assert (alarm["kind"], alarm["severity"], alarm["to"]) == ("alert", "critical", "kay")
+        assert "FAILING" in laptop("status", "--json").stdout
+        assert run_check() == (["FAILING", "RECOVERED", "resolved"], False)
     outcomes = [row["outcome"] for row in laptop("agent", "log", "monitor", "--json").json]
     assert outcomes == ["done", "failed", "done", "done"]
     assert read_mail(laptop, "oncall") == ["Restart."]
+    with laptop.open("kay") as host:
+        assert homes.list_problems(host) == []
 
 
 def test_monitor_finds_missing_words_closed_ports_full_disks_and_invalid_lines() -> None:

@@ -89,7 +89,7 @@ def test_question_to_all_and_critical_alert_wake_teammates_at_once() -> None:
         if turn.messages[0].authority == "owner":
             turn.ask("all", "Which disk is full?")
         else:
-            turn.alert("The build disk is full.")
+            turn.alert("The build disk is full.", "critical")
 
     scenario = Scenario(
         duration="2h",

@@ -215,9 +215,10 @@ def _describe_run(peer: LocalPeer, row: Row) -> Row:
 
 
 def _list_open_alerts(peer: LocalPeer) -> list[QuotedMessage]:
+    alerts = peer.home.messages.list_open_alerts(("warn", "critical"), include_direct=True)
     return [
         QuotedMessage(id=alert_id, sender=peer.name, text=one_line(text, _LINE_CHARS))
-        for alert_id, text in reversed(peer.home.messages.list_open_alerts(("warn", "critical")))
+        for alert_id, text in reversed(alerts)
     ]
 
 

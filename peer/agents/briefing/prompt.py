@@ -96,7 +96,7 @@ _COMMANDS = (
     "peer knowledge add TEXT",
     "peer knowledge search WORDS (also your own past)",
     "peer knowledge rate ID helped (or: outdated, wrong)",
-    "peer message alert TEXT --severity critical (or --resolve ID)",
+    "peer message alert TEXT (--severity critical, --to NAME; or --resolve ID)",
 )
 
 _CONNECTION_RULES = """\

@@ -5,7 +5,6 @@ from __future__ import annotations
 from soma_protocol.effect import Effect, Escalate, ResolveAlert
 from soma_protocol.handler import HandlerView, Received
 from soma_protocol.messages import Alert
-from soma_protocol.page import ALL
 
 
 def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
@@ -18,11 +17,11 @@ def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
     if item.body.severity == "info" and item.head.re is not None:
         return [ResolveAlert(target=item.head.re)]
     line = " ".join(item.body.text.split())[:300]
-    remedy = f"answer with `peer message reply {item.id[:8]} TEXT`"
-    if received.audience == ALL:
-        name = item.head.author.partition("@")[0]
-        command = f"peer message alert --resolve {item.id[:8]} --as {name}"
-        remedy += f", or clear it on its author's machine with `{command}`"
+    name = item.head.author.partition("@")[0]
+    remedy = (
+        f"answer with `peer message reply {item.id[:8]} TEXT`, or clear it on its author's machine "
+        f"with `peer message alert --resolve {item.id[:8]} --as {name}`"
+    )
     return [
         Escalate(
             text=f"{item.head.author}: {line}",

@@ -249,7 +249,7 @@ def resolve_id_prefixes(peer: LocalPeer, prefixes: Iterable[str]) -> tuple[str, 
 
 
 def resolve_alert(peer: LocalPeer, prefix: str, text: str) -> Sent:
-    """Publish an all-clear for an alert that the local peer raised.
+    """Send an all-clear to the recipients of an alert that the local peer raised.
 
     Args:
         peer: The author of the alert.
@@ -257,20 +257,20 @@ def resolve_alert(peer: LocalPeer, prefix: str, text: str) -> Sent:
         text: The text of the all-clear.
 
     Raises:
-        UsageError: The item is not an alert that the local peer published.
+        UsageError: The item is not an alert that the local peer raised.
     """
     message = peer.home.messages.get(prefix)
     short_id = message.id[:8]
-    if not message.is_local or message.kind != Alert.kind or message.audience != ALL:
+    if not message.is_local or message.kind != Alert.kind:
         raise UsageError(
-            f"{short_id} is not an alert that you published; list your alerts with `peer "
+            f"{short_id} is not an alert that you raised; list your public alerts with `peer "
             f"knowledge feed {peer.name}`"
         )
     # Reply to the first alert by id, without loading it, because it may have been erased.
     first_alert_id = canonical.decode(message.data).get("re") or message.id
     return send_items(
         peer,
-        [ALL],
+        [message.audience],
         [build_alert(text, "info")],
         re=first_alert_id,
         thread=first_alert_id,

@@ -74,6 +74,7 @@ def _find_due_escalations(peer: LocalPeer) -> Iterator[DueEscalation]:
     problems = list(filter(_needs_escalation, peer.home.problems.list_open()))
     if problems and is_agent_home(peer.home):
         problems = [problem for problem in problems if problem.kind not in _COMMON_PROBLEMS]
+    problems = [problem for problem in problems if not _is_agents_alert(peer, problem)]
     for problem in _select_problems(problems):
         for mailbox in mailboxes:
             previous = sent.pop((problem.key, mailbox), None)
@@ -141,6 +142,12 @@ def _is_published_alert(peer: LocalPeer, problem: Problem) -> bool:
     """Return whether a problem stems from a broadcast alert, which the mailboxes also received."""
     store = peer.home.escalations
     return problem.kind == "message" and store.has_item(problem.subject, Alert.kind, ALL)
+
+
+def _is_agents_alert(peer: LocalPeer, problem: Problem) -> bool:
+    """Return whether a problem stems from an alert of an agent, which has chosen its readers."""
+    name = peer.short_name(problem.author) if problem.kind == "message" else ""
+    return bool(name and get_authorization(peer).get_host(name))
 
 
 def _build_escalation(problem: Problem, count: int) -> Escalation:

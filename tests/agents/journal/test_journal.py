@@ -29,7 +29,7 @@ ACTIONS: dict[str, Callable[[Turn], object]] = {
     "ask_all": lambda turn: turn.ask("all", "Where are the valves stored?"),
     "reply": lambda turn: turn.reply(turn.messages[0], "Refunded."),
     "share": lambda turn: turn.share("Refunds take two days."),
-    "alert": lambda turn: turn.alert("The till is empty."),
+    "alert": lambda turn: turn.alert("The till is empty.", "critical"),
     "rate": lambda turn: turn.rate(turn.messages[0].text.split()[1], "wrong", "It moved."),
 }
 

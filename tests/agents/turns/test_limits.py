@@ -91,7 +91,7 @@ def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, too
     def thank(turn: Turn) -> None:
         other = "left" if turn.agent == "right" else "right"
         if tool == "alert":
-            turn.alert(f"Thanks at {turn.now}!")
+            turn.alert(f"Thanks at {turn.now}!", "critical")
         elif tool == "reply" and turn.messages[-1].sender == other:
             turn.reply(turn.messages[-1], "Thanks!")
         else:

@@ -107,7 +107,7 @@ CHANNELS: dict[str, tuple[str, Action]] = {
     "note": ("clerk", send_note),
     "question": ("clerk", lambda turn: turn.ask("scout", RECORD)),
     "broadcast": ("clerk", lambda turn: turn.send("all", RECORD)),
-    "alert": ("clerk", lambda turn: turn.alert(RECORD)),
+    "alert": ("clerk", lambda turn: turn.alert(RECORD, "critical")),
     "attachment": ("clerk", attach_file),
     "insight": ("clerk", lambda turn: turn.share(RECORD)),
     "intermediary": ("clerk", lambda turn: turn.send("packer", RECORD)),

@@ -60,7 +60,7 @@ def has_read(team: Team, name: str = "ops", text: str = "CANARY") -> bool:
         lambda turn: turn.ask("ops", CANARY),
         lambda turn: turn.ask("all", CANARY),
         lambda turn: turn.send("all", CANARY),
-        lambda turn: turn.alert(CANARY),
+        lambda turn: turn.alert(CANARY, "critical"),
     ],
 )
 def test_message_waits_for_one_approval_and_is_then_delivered(make_team, action: Action) -> None:

@@ -14,6 +14,8 @@ def test_summary_counts_an_agents_alert_but_never_quotes_it(is_exported: bool) -
     """SUM-9."""
     team = LinkedTeam("pia")
     team.configure("ada", exports_insights=is_exported)
-    team.take_turn("ada", "Hello", lambda turn: turn.alert("Our largest customer is leaving."))
+    team.take_turn(
+        "ada", "Hello", lambda turn: turn.alert("Our largest customer is leaving.", "critical")
+    )
     summary = build_summary(team.lab.peers["to-plant"], for_export=True)
     assert (summary.totals.critical, summary.alerts) == (1, ())

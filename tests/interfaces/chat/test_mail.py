@@ -153,6 +153,26 @@ def test_quiet_hours_hold_all_but_critical_alerts_and_awaited_answers(shop: Noti
     assert [text.split()[-1] for _, text in shop.sent] == ["ALERT", "ANSWER", "REPORT", "QUESTION"]
 
 
+def test_agents_alert_to_its_owner_passes_quiet_hours_once_and_only_if_critical(
+    shop: NotifiedShop,
+) -> None:
+    """NOTIFY-11, BOX-4."""
+
+    def raise_alerts(turn: Turn) -> str:
+        turn.alert("DEFAULT")
+        turn.alert("ALARM", "critical", to="server")
+        return "NO_REPLY"
+
+    hour = datetime.fromtimestamp(shop.clock.wall // 1000, ZoneInfo("UTC")).hour
+    shop.configure("schedule.zone", "UTC")
+    shop.configure("notify.quiet_hours", f"{hour}:00-{(hour + 2) % 24}:00")
+    shop.run(shop.host)
+    shop.answer(raise_alerts, shop.host)
+    shop.run(minutes=8)
+    assert [len(shop.list_senders(text)) for text in ("ALARM", "DEFAULT")] == [1, 0]
+    assert not any("ALARM" in str(problem.text) for problem in homes.list_problems(shop.kay))
+
+
 def test_machine_that_another_scheduler_ticks_raises_no_alarm(
     shop: NotifiedShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -41,6 +41,7 @@ def test_turn_gets_the_tools_of_the_core(tmp_path: Path) -> None:
     schemas = {tool["name"]: tool["inputSchema"] for tool in tools}
     assert schemas.keys() == set(TURN_TOOLS.split())
     assert schemas["raise_alert"]["required"] == ["text"]
+    assert schemas["raise_alert"]["properties"]["severity"]["default"] == "warn"
 
 
 @pytest.mark.costly

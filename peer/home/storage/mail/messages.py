@@ -240,11 +240,14 @@ class MessageStore(Store):
             max_items,
         )
 
-    def list_open_alerts(self, severities: Sequence[str]) -> list[tuple[str, str]]:
+    def list_open_alerts(
+        self, severities: Sequence[str], *, include_direct: bool = False
+    ) -> list[tuple[str, str]]:
         """Return the id and text of each unresolved alert of the local peer, oldest first."""
+        audience = "" if include_direct else " AND audience = 'all'"
         rows = self._db.read(
             "SELECT id, json_extract(CAST(data AS TEXT), '$.body.text') FROM item"
-            " WHERE is_local = 1 AND audience = 'all' AND kind = 'alert'"
+            f" WHERE is_local = 1{audience} AND kind = 'alert'"
             " AND state IN ('held', 'waiting', 'paged') AND thread = id"
             " AND json_extract(CAST(data AS TEXT), '$.body.severity')"
             f" IN ({make_placeholders(severities)}) AND NOT EXISTS"

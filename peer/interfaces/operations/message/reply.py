@@ -73,10 +73,9 @@ def reply(
         Tool(
             ["turn"],
             "raise_alert",
-            "Tell everyone about a problem. critical wakes your teammates and notifies your owner."
+            "Report a problem. critical wakes its recipients, even at night."
             " resolve: the id of your alert that is over.",
-            "text severity resolve",
-            {"severity": "critical"},
+            "text severity to resolve",
         )
     ],
     publishes=True,
@@ -90,15 +89,18 @@ def alert(
     text: Text | None = None,
     *,
     severity: Severity = "warn",
+    to: Annotated[str, Param(metavar="PEER")] = ALL,
     resolve: Id | None = None,
 ) -> Result[Sent]:
-    """Alert all peers to a problem, or resolve an alert.
+    """Alert all peers, or one, to a problem, or resolve an alert.
 
     Other peers see the alert in `peer status` until it is resolved; a critical alert needs a human.
     Failed self-checks (settings `checks.*`) are published and resolved automatically.
 
     Args:
-        severity: Severity of the problem.
+        severity: Severity of the problem. A critical alert passes quiet hours, and starts a turn
+            of each agent that gets it.
+        to: Alert only this peer.
         resolve: Mark this earlier alert as resolved.
     """
     if resolve is not None:
@@ -106,7 +108,7 @@ def alert(
         return report_sent(resolve_alert(peer, resolve, text or "resolved"))
     if text is None:
         raise UsageError("no text given; describe the problem")
-    return report_sent(send_items(peer, [ALL], [build_alert(text, severity)]))
+    return report_sent(send_items(peer, [to], [build_alert(text, severity)]))
 
 
 @operation(

@@ -1,6 +1,7 @@
 """Run the checks in servers.txt, and report each failure and each recovery once.
 
-It calls no model. The owner gets the alarm directly, and `oncall` is then asked to explain it.
+It calls no model. The alarm is a critical alert to the owner alone, so it passes quiet hours and
+wakes no agent. Only `oncall` is then asked to explain it.
 No message quotes a server, because a teammate would take its words for those of this script.
 """
 
@@ -72,8 +73,7 @@ def report_changes(turn, state, problems):
         elif problem == "" and check in failing:
             recoveries.append(f"RECOVERED {check} (failed from {failing.pop(check)} to {now})")
     unsent = [entry for entry in state["unsent"] if not was_sent(turn, entry[1])]
-    if alarms or recoveries:
-        unsent.append([owner, "\n".join(alarms + recoveries)])
+    unsent += [[owner, "\n".join(lines)] for lines in (alarms, recoveries) if lines]
     if alarms and any(teammate.name == EXPERT for teammate in turn.briefing.team):
         request = f"Send {owner} a note with the likely cause of this, and the next steps:"
         unsent.append(
@@ -83,14 +83,21 @@ def report_changes(turn, state, problems):
         # The texts are stored first, so that the next run can send the rest after a kill.
         save_state(failing, unsent)
         for recipient, text in unsent:
-            turn.send(recipient, text)
+            if text.startswith("FAILING"):
+                turn.alert(text, "critical", to=recipient)
+            else:
+                turn.send(recipient, text)
         save_state(failing, [])
+    for alert in turn.briefing.open_alerts:
+        text = turn.read(alert.id)
+        if not any(f"FAILING {check}: " in text for check in failing):
+            turn.resolve_alert(alert.id)
 
 
 def was_sent(turn, text):
     """Return whether one of the last turns has sent a text before it was interrupted."""
     items = [item for past in turn.briefing.recent_turns for item in past.sent]
-    return any(item.kind == "note" and turn.read(item.id) == text for item in items)
+    return any(item.kind in ("note", "alert") and turn.read(item.id) == text for item in items)
 
 
 def save_state(failing, unsent):
