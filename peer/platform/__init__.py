@@ -4,6 +4,7 @@
     shell       quoting, splitting and running command lines
     processes   finding and describing processes; `process_trees` starts and ends them
     locks       exclusive file locks
+    open_files  whether other programs are using a file
     encoding    UTF-8 and byte order marks
     dates       times outside the range of the C library
     terminal    terminal detection and width

@@ -6,6 +6,8 @@
     changes   The record of a turn's changes in the database.
     tracking  The snapshots around a turn, and their difference.
     undo      Take back a turn's changes.
+    databases The state of a SQLite database, for an undo.
+    in_use    The files that an undo must leave to a running program.
     transfer  Export a snapshot to the owner's other machines, and restore it there.
 
 Each `write` folder has a store of its own, which never leaves the machine.

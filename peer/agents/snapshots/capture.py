@@ -6,6 +6,7 @@ their `stamps` and a `summary` of those. Its `commits` are the history, oldest f
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import stat
@@ -13,7 +14,13 @@ from array import array
 from collections.abc import Mapping
 from typing import IO, Any
 
-from peer.agents.snapshots.scan import MAX_FILE_BYTES, UNREADABLE, Listing, make_stamp
+from peer.agents.snapshots.scan import (
+    MAX_FILE_BYTES,
+    UNREADABLE,
+    Listing,
+    find_database,
+    make_stamp,
+)
 from peer.agents.snapshots.store import (
     FileVersion,
     GitError,
@@ -62,18 +69,26 @@ def _update(store: SnapshotStore, directory: str, latest: Mapping[str, Any]) -> 
     previous = decode_snapshot(latest)
     known_stamps = dict(zip(previous.files, json.loads(latest.get("stamps", "[]")), strict=True))
     files = {}
+    databases: set[str] = set()
     with store.open_spool() as spool:
         for path, status in list(listing.files.items()):
             known = previous.files.get(path)
             if known and stamps[path] == known_stamps.get(path):
                 files[path] = known
-            elif version := _add_file(spool, directory, path, status, known):
+            elif version := _add_file(spool, directory, path, status, known, databases):
                 files[path] = version
                 if _is_recent(status, started_ns):
                     stamps[path] = 0
             else:
                 listing.omit(path, UNREADABLE)
                 del stamps[path]
+        for database in databases:
+            if _has_changed(directory, database, listing):
+                # SQLite rebuilds this file, so a copy on another machine loses nothing by the mark.
+                mark = f"{database}-shm"
+                listing.omitted[mark] = ("its database was being written", started_ns)
+                files.pop(mark, None)
+                stamps.pop(mark, None)
         snapshot = Snapshot(files, listing.omitted, folders)
         tree = latest.get("tree", "")
         if not history or snapshot != previous:
@@ -94,19 +109,43 @@ def _summarize(stamps: Mapping[str, int]) -> str:
 
 
 def _add_file(
-    spool: IO[bytes], directory: str, path: str, status: os.stat_result, known: FileVersion | None
+    spool: IO[bytes],
+    directory: str,
+    path: str,
+    status: os.stat_result,
+    known: FileVersion | None,
+    databases: set[str],
 ) -> FileVersion | None:
-    """Spool a file's content if it is new. Return its version, or None if it is unreadable."""
+    """Spool a file's content if it is new. Return its version, or None if it is unreadable.
+
+    If it is part of a database, that is added to `databases`.
+    """
     try:
         with open_parent(directory, path) as (parent, name):
             content = parent.read(name, MAX_FILE_BYTES)
     except OSError:
         return None
+    if database := find_database(path, content):
+        databases.add(database)
     mode = stat.S_IFLNK if stat.S_ISLNK(status.st_mode) else stat.S_IFREG | status.st_mode & 0o777
     version = FileVersion(mode, hash_blob(content), len(content))
     if version != known:
         add_blob(spool, content)
     return version
+
+
+def _has_changed(directory: str, database: str, listing: Listing) -> bool:
+    """Return whether a database was written since the listing, so that its files may not match."""
+    for path in (database, f"{database}-wal", f"{database}-journal"):
+        try:
+            with open_parent(directory, path) as (parent, name):
+                status = parent.find_status(name)
+        except OSError as error:
+            return error.errno != errno.ENAMETOOLONG
+        stamps = [entry and make_stamp(entry) for entry in (status, listing.files.get(path))]
+        if stamps[0] != stamps[1] and path not in listing.omitted:
+            return True
+    return False
 
 
 def _is_recent(status: os.stat_result, started_ns: int) -> bool:

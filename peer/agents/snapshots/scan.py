@@ -23,6 +23,8 @@ MAX_TOTAL_BYTES = 512 << 20
 UNREADABLE = "unreadable"
 # The entries beside a `HEAD` that can make git run a command.
 GIT_SETTINGS = ("config", "config.worktree", "commondir", "hooks")
+SIDECARS = ("-wal", "-shm", "-journal")  # The suffixes of the files beside a SQLite database.
+_SIDECAR_HEADERS = {"-wal": b"\x37\x7f\x06", "-journal": b"\xd9\xd5\x05\xf9"}
 _PACKAGES = "installed packages"
 _PACKAGE_FOLDERS = frozenset(("node_modules", "site-packages", ".venv", ".tox"))
 # Programs rebuild these, so they are not even reported.
@@ -132,6 +134,16 @@ def _find_reason(path: str, name: str, status: os.stat_result) -> str:
     elif not stat.S_ISLNK(status.st_mode) or ".gitmodules" in path.lower():  # git refuses that.
         reason = "not a regular file"
     return reason
+
+
+def find_database(path: str, content: bytes) -> str:
+    """Return the path of the SQLite database whose data a file holds, or ""."""
+    if content.startswith(b"SQLite format 3\0"):
+        return path
+    for suffix, header in _SIDECAR_HEADERS.items():
+        if path.endswith(suffix) and content.startswith(header):
+            return path.removesuffix(suffix)
+    return ""
 
 
 def make_stamp(status: os.stat_result) -> int:

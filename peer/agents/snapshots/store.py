@@ -14,6 +14,7 @@ import hashlib
 import json
 import os
 import re
+import shutil
 import stat
 import subprocess
 import tempfile
@@ -34,6 +35,7 @@ from soma_protocol.errors import SomaError
 from soma_protocol.records import NamedTuple
 
 STORE_FOLDER = "snapshots"
+SCRATCH_FOLDER = "scratch"  # In a store, for files that a kill may leave behind.
 _FOLDER_STATES = "write-folders"
 MAX_HISTORY_BYTES = 512 << 20  # Beyond the size of the latest snapshot.
 MAX_PACKS = 64
@@ -318,6 +320,7 @@ class SnapshotStore:
             for name in os.listdir(self.path)
             if name.startswith(("tmp", "fast_import_crash")) or name.endswith(".new")
         )
+        shutil.rmtree(os.path.join(self.path, SCRATCH_FOLDER), ignore_errors=True)
 
     def _repack(self) -> int:
         """Replace all packs by one with the kept commits, and return its size in bytes."""

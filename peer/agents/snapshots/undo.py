@@ -1,7 +1,7 @@
 """Take back a turn's changes to files, and keep the later ones (SNAPSHOT-3, SNAPSHOT-4).
 
 1. The directory and each `write` folder are merged with the reverse of the turn, which yields a
-   planned snapshot of each.
+   planned snapshot of each. No program may be using a file that would change.
 2. One transaction checks that no turn runs, and sets `AGENT_UNFINISHED_UNDO`, which prevents turns.
 3. The files are replaced one at a time.
 4. One transaction records the undo and clears that key.
@@ -23,8 +23,10 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.paths import find_folder_problem
 from peer.agents.journal.descriptions import JournalAction, describe_actions
 from peer.agents.journal.store import CANCELLATION, JournalStore
+from peer.agents.snapshots import databases
 from peer.agents.snapshots.capture import load_snapshot, take_snapshot
 from peer.agents.snapshots.changes import FileChange, load_changes, load_undos, save_changes
+from peer.agents.snapshots.in_use import UseCheck
 from peer.agents.snapshots.scan import (
     GIT_SETTINGS,
     MAX_FILE_BYTES,
@@ -62,6 +64,7 @@ class UndoPlan(NamedTuple):
         not_saved: The files that the turn has changed, and that its snapshots do not hold.
         skipped: The other paths that they do not hold, in which a change may have gone unnoticed.
         actions: The turn's messages, calls and other actions, which stand.
+        unchecked: The files that a program of another user or machine may be using unnoticed.
     """
 
     turn: int
@@ -70,6 +73,7 @@ class UndoPlan(NamedTuple):
     not_saved: Sequence[FileChange]
     skipped: Sequence[str]
     actions: Sequence[JournalAction]
+    unchecked: Sequence[str]
 
 
 class _FolderUndo(NamedTuple):
@@ -142,7 +146,7 @@ def apply_undo(agent: LocalPeer, confirmed: UndoPlan) -> None:
             home.state.put(state_keys.AGENT_UNFINISHED_UNDO, json.dumps(unfinished))
         try:
             for part in parts:
-                _change_files(part.store, part.directory, part.current, part.planned)
+                _change_files(part.store, part.folder, part.directory, part.current, part.planned)
                 take_snapshot(part.store, part.directory)
         except (OSError, SomaError):
             _roll_back(agent, stores)
@@ -184,12 +188,14 @@ def _roll_back(agent: LocalPeer, stores: _Stores) -> None:
         is_kept = folder in config.write_folders or os.path.isdir(folder)
         store = stores.open(folder)
         if (is_kept if folder else directory == config.directory) and store.has_commits(pair):
-            _put_back_files(store, folder or directory, pair)
+            _put_back_files(store, folder, folder or directory, pair)
     with agent.home.transaction():
         agent.home.state.delete(state_keys.AGENT_UNFINISHED_UNDO)
 
 
-def _put_back_files(store: SnapshotStore, directory: str, commits: Sequence[str]) -> None:
+def _put_back_files(
+    store: SnapshotStore, folder: str, directory: str, commits: Sequence[str]
+) -> None:
     before, planned = (load_snapshot(store, commit) for commit in commits)
     current = load_snapshot(store, take_snapshot(store, directory))
     versions = {}
@@ -198,8 +204,29 @@ def _put_back_files(store: SnapshotStore, directory: str, commits: Sequence[str]
             parent.remove(PARTIAL_FILE)
         if current.files.get(path) == planned.files.get(path) and not current.omits(path):
             versions[path] = before.files.get(path)
-    _change_files(store, directory, current, _revise(current, versions, planned, before))
+    for database in databases.find_databases(store, versions, before, planned, current):
+        states = (databases.get_state(each, database) for each in (current, before, planned))
+        is_untouched = all(present in known for present, *known in zip(*states, strict=True))
+        if not (is_untouched and databases.is_complete(current, database)):
+            for path in databases.list_members(database):  # The old files no longer fit it.
+                versions.pop(path, None)
+    restored = _revise(current, versions, planned, before)
+    UseCheck(folder, directory).require_unused(_list_affected(store, current, restored, before))
+    _change_files(store, folder, directory, current, restored)
     take_snapshot(store, directory)
+
+
+def _list_affected(
+    store: SnapshotStore, old: Snapshot, new: Snapshot, *sources: Snapshot
+) -> set[str]:
+    """Return the paths that no program may be using during a change.
+
+    `sources` are the stored snapshots from which `new` was made.
+    """
+    paths = {*old.list_differences(new)}
+    for database in databases.find_databases(store, paths, old, *sources):
+        paths.update(databases.list_members(database))
+    return paths | (old.list_folders() - new.list_folders())
 
 
 def _refuse_running_turn(agent: LocalPeer) -> None:
@@ -254,7 +281,10 @@ def _plan(
     files: list[FileChange] = []
     changed: list[FileChange] = []
     skipped: list[str] = []
+    unchecked: list[str] = []
     for part in parts:
+        affected = _list_affected(part.store, part.current, part.planned, part.before)
+        unchecked += UseCheck(part.folder, part.directory).require_unused(affected)
         files += compare_snapshots(part.current, part.planned, part.folder)
         changed += compare_snapshots(part.before, part.after, part.folder)
         omitted = part.before.omitted.items() & part.after.omitted.items()
@@ -266,7 +296,8 @@ def _plan(
     restored = {file.path for file in files}
     not_saved = [file for file in changed if file.reason and file.path not in restored]
     actions = [] if changes.is_undone else _list_actions(agent, turn)
-    return UndoPlan(turn.id, changes.is_undone, files, not_saved, skipped, actions), parts
+    plan = UndoPlan(turn.id, changes.is_undone, files, not_saved, skipped, actions, unchecked)
+    return plan, parts
 
 
 def _plan_folder(
@@ -279,7 +310,7 @@ def _plan_folder(
     directory = folder or load_agent_config(agent.home).directory
     before, after = (load_snapshot(store, commit) for commit in commits)
     current = load_snapshot(store, take_snapshot(store, directory))
-    planned, conflicts = _merge_snapshots(store, spool, current, after, before)
+    planned, conflicts = _merge_snapshots(store, spool, folder, current, after, before)
     return _FolderUndo(folder, directory, store, spool, before, after, current, planned, conflicts)
 
 
@@ -295,12 +326,25 @@ def _list_actions(agent: LocalPeer, turn: TurnRecord) -> list[JournalAction]:
 
 
 def _merge_snapshots(
-    store: SnapshotStore, spool: IO[bytes], current: Snapshot, base: Snapshot, target: Snapshot
+    store: SnapshotStore,
+    spool: IO[bytes],
+    folder: str,
+    current: Snapshot,
+    base: Snapshot,
+    target: Snapshot,
 ) -> tuple[Snapshot, list[str]]:
     """Apply the change from `base` to `target` to `current`. Also return the conflicts."""
     versions: dict[str, FileVersion | None] = {}
     conflicts = set()
-    for path in base.list_differences(target):
+    paths = {*base.list_differences(target)}
+    for database in databases.find_databases(store, paths, current, base, target):
+        paths.difference_update(databases.list_members(database))
+        label = label_path(folder, database)
+        changes = _merge_database(store, spool, database, label, (current, base, target))
+        if changes is None:
+            conflicts.add(database)
+        versions |= changes or {}
+    for path in sorted(paths):
         present, old, new = (snapshot.files.get(path) for snapshot in (current, base, target))
         if target.omits(path) or (base.omits(path) and current.omits(path)):
             continue
@@ -316,6 +360,47 @@ def _merge_snapshots(
     conflicts |= planned.list_folders() & planned.files.keys()
     conflicts.update(_list_new_repositories(current, planned, target))
     return planned, sorted(conflicts)
+
+
+def _merge_database(
+    store: SnapshotStore, spool: IO[bytes], path: str, label: str, snapshots: Sequence[Snapshot]
+) -> dict[str, FileVersion | None] | None:
+    """Return the new versions of a database's files, or None for a conflict.
+
+    Args:
+        store: The store.
+        spool: It gets the restored content.
+        path: The database's path.
+        label: That path for the user.
+        snapshots: The present, the base and the target snapshot.
+
+    Raises:
+        SomaError: The target has no consistent state of the database.
+    """
+    current, base, target = snapshots
+    if target.omits(path) or (base.omits(path) and current.omits(path)):
+        return {}
+
+    def is_same(first: Snapshot, second: Snapshot) -> bool:
+        with suppress(databases.InconsistentError):
+            pair = (first, second)
+            if databases.get_state(first, path) == databases.get_state(second, path):
+                return all(databases.is_complete(each, path) for each in pair)
+            return len({databases.consolidate(store, spool, each, path) for each in pair}) == 1
+        return False
+
+    if is_same(base, target) or is_same(current, target):
+        return {}
+    try:
+        version = databases.consolidate(store, spool, target, path)
+    except databases.InconsistentError:
+        raise SomaError(
+            f"nothing was undone, because the snapshot of the database {label} is not consistent",
+            "restore the database from a backup, and change the other files by hand",
+        ) from None
+    if not is_same(current, base):
+        return None
+    return dict.fromkeys(databases.list_members(path)) | {path: version}
 
 
 def _list_new_repositories(current: Snapshot, planned: Snapshot, target: Snapshot) -> Iterator[str]:
@@ -372,9 +457,13 @@ def _merge_file(
     return FileVersion(mode, hash_blob(merged), len(merged))
 
 
-def _change_files(store: SnapshotStore, directory: str, old: Snapshot, new: Snapshot) -> None:
+def _change_files(
+    store: SnapshotStore, folder: str, directory: str, old: Snapshot, new: Snapshot
+) -> None:
     """Take a directory from one snapshot to another, or raise `OSError` or `SomaError`."""
-    for path in sorted(old.files.keys() - new.files.keys()):
+    check = UseCheck(folder, directory)  # A program may have started since the plan.
+    for path in sorted(old.files.keys() - new.files.keys(), reverse=True):  # A log goes first.
+        check.probe(path)
         with open_parent(directory, path) as (parent, name):
             _check_unchanged(parent, name, old.files[path])
             parent.remove(name)
@@ -390,6 +479,7 @@ def _change_files(store: SnapshotStore, directory: str, old: Snapshot, new: Snap
     for path, content in zip(paths, contents, strict=True):
         with open_parent(directory, path) as (parent, name):
             _check_unchanged(parent, name, old.files.get(path))
+            check.probe(path)
             parent.write(name, content, new.files[path].mode)
 
 

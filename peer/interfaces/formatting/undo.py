@@ -45,6 +45,9 @@ def list_warnings(plan: UndoPlan) -> Iterator[str]:
             text += f" ({one_line(output.sanitize_line(action.result), _ACTION_CHARS)})"
         yield f"not taken back: {text}"
     yield from _shorten([f"not taken back: {file.path} ({file.reason})" for file in plan.not_saved])
+    if plan.unchecked:
+        names = ", ".join(_shorten(plan.unchecked))
+        yield f"cannot check whether a program of another user or machine is using: {names}"
     if plan.skipped:
         yield f"not in snapshots, so left alone: {', '.join(_shorten(plan.skipped))}"
 
