@@ -101,4 +101,4 @@ def test_death_of_the_reader_comes_with_the_command_that_moves_the_chat(
     ask(shop)
     shop.run(shop.kay, minutes=14)
     [text] = [text for text in phone.texts if MOVE in text]
-    assert ("peer config connect telegram" in text) == is_reader_dead
+    assert ("peer channel add telegram" in text) == is_reader_dead

@@ -113,7 +113,7 @@ def pair_phone(machine: Account, phone: LocalServer) -> None:
     machine("config", "set", f"{service}.url", phone.account.url)
     with log.open("w") as output:
         streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-        process = machine.start("config", "connect", service, "--file", "token", **streams)
+        process = machine.start("channel", "add", service, "--file", "token", **streams)
     phone.type(wait_until(lambda: re.findall(r"pair-\w+", log.read_text()), log.read_text)[0])
     assert process.wait(WAIT_TIMEOUT_S) == 0, log.read_text()
 

@@ -284,7 +284,7 @@ class Bot(ABC):
         if self._is_superseded:
             raise SendError(
                 "the bot was paired again, so this machine no longer reads it",
-                f"to read it here, run `peer config connect {self.account.service}`",
+                f"to read it here, run `peer channel add {self.account.service}`",
             )
         return [
             Event(event.id, event.cursor) if PAIRING_MESSAGE.fullmatch(event.text) else event

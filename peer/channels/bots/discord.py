@@ -60,7 +60,7 @@ _INVITATION_MARK = "invitation"
 _MAX_ARGUMENT_CHARS = 900  # With its escapes, the repeated command must fit into a message.
 _UNPAIRED_HISTORY_S = 600  # A bot that was set up by hand must not act on its whole history.
 _MIN_SESSION_INTERVAL_MS = 120_000  # Discord revokes a token after 1,000 sessions in a day.
-_NEW_TOKEN = "get a new token, and run `peer config connect discord`"
+_NEW_TOKEN = "get a new token, and run `peer channel add discord`"
 _REMEDIES: dict[int, str] = {
     HTTPStatus.UNAUTHORIZED: _NEW_TOKEN,
     HTTPStatus.FORBIDDEN: "share a server with the bot, and allow direct messages from it",

@@ -60,7 +60,7 @@ _UPDATE_KINDS = ("message", "edited_message", "callback_query")
 _FILE_KINDS = ("document", "photo", "video", "audio", "voice", "video_note")
 _FOREIGN_MARKS = frozenset(("forward_origin", "forward_date", "forward_from", "via_bot"))
 _REMEDIES: dict[int, str] = {
-    HTTPStatus.UNAUTHORIZED: "get a new token, and run `peer config connect telegram`",
+    HTTPStatus.UNAUTHORIZED: "get a new token, and run `peer channel add telegram`",
     HTTPStatus.FORBIDDEN: "unblock the bot in Telegram",
     HTTPStatus.CONFLICT: "stop the other program that reads this bot, or use a new bot",
 }

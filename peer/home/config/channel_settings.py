@@ -53,7 +53,7 @@ class PingSettings:
 
 @record(kw_only=True)
 class TelegramSettings:
-    """The `[telegram]` settings, which `peer config connect telegram` fills in."""
+    """The `[telegram]` settings, which `peer channel add telegram` fills in."""
 
     chat: str = define_setting(
         "", "id of the only chat that the bot accepts; empty disables the bot"
@@ -66,7 +66,7 @@ class TelegramSettings:
 
 @record(kw_only=True)
 class DiscordSettings:
-    """The `[discord]` settings, which `peer config connect discord` fills in."""
+    """The `[discord]` settings, which `peer channel add discord` fills in."""
 
     user: str = define_setting(
         "", "id of the only user whom the bot accepts; empty disables the bot"

@@ -14,5 +14,5 @@ people              The commands of an invited person.
 invitations         Invite and remove such a person.
 commands            The chat's commands.
 operation_commands  Those that are derived from operations.
-pairing             Connect a bot to its owner, for `peer config connect`.
+pairing             Connect a bot to its owner, for `peer channel add`.
 """

@@ -125,7 +125,7 @@ def _describe_silence(peer: LocalPeer, item: ActionItem) -> Notification:
     """Report a dead machine, and how to move the chats that it has read."""
     entry = build_silence_notification(peer, load_states(peer), item)
     services = list_services_read_by(peer, peer.full_address(item.subject))
-    commands = [f"peer config connect {service}" for service in services]
+    commands = [f"peer channel add {service}" for service in services]
     advice = f"→ nobody reads what you write to the bot until {item.subject} is back, or you run:"
     return entry._replace(text="\n".join([entry.text, advice, *commands])) if commands else entry
 

@@ -105,7 +105,7 @@ def _wait_for_code(host: LocalPeer, bot: Bot, code: str) -> PrivateMessage:
         sleep_ms(_POLL_INTERVAL_MS)
     raise TimedOutError(
         f"the code did not arrive within {CODE_LIFETIME_MINUTES} minutes{failure}",
-        f"get a new one with `peer config connect {bot.account.service}`",
+        f"get a new one with `peer channel add {bot.account.service}`",
     )
 
 

@@ -54,6 +54,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "join": "Add a peer on this machine and ask to be admitted",
         "member": "List, invite and remove members",
         "network": "Create, move or show a network; link clusters",
+        "channel": "Connect a Telegram or Discord bot",
         "config": "Show and change the settings and the schedule of a peer",
     },
     "Operation": {

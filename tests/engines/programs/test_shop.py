@@ -43,7 +43,7 @@ def peer() -> Iterator[PeerCli]:
 
 def connect_phone(peer: PeerCli, phone: TelegramServer) -> None:
     peer("config", "set", "telegram.url", phone.account.url)
-    arguments = ("config", "connect", "telegram", "--file", "-")
+    arguments = ("channel", "add", "telegram", "--file", "-")
     with peer.start(*arguments, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdin
         assert process.stderr

@@ -1,4 +1,4 @@
-"""`peer config connect`, against the local servers."""
+"""`peer channel add` and `remove`, against the local servers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from peer.channels.delivery import open_detector
 from peer.channels.election import list_accounts_to_read, list_shared_accounts
 from peer.home.agent_programs import PROGRAM_MARKERS
 from peer.interfaces.chat import pairing
-from peer.interfaces.cli.commands.config import connect as connect_command
+from peer.interfaces.cli.commands import channel as channel_command
 from soma_protocol.records import replace
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.bots.discord import DiscordServer
@@ -39,7 +39,7 @@ def phone(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
         server.type("Before")
         server.type(f"/start {code}")
 
-    monkeypatch.setattr(connect_command, "_show_instructions", send_code)
+    monkeypatch.setattr(channel_command, "_show_instructions", send_code)
     monkeypatch.setattr(pairing, "_POLL_INTERVAL_MS", 10)
     monkeypatch.setattr("peer.engines.environment.start_user_process", refuse_process)
     with request.param() as server:
@@ -61,9 +61,7 @@ def connect(
     service, path = phone.account.service, machine.base / "token"
     path.write_text(token or phone.account.token)
     machine("config", "set", f"{service}.url", phone.account.url)
-    result = machine(
-        "config", "connect", service, "--file", str(path), "--json", *options, **fields
-    )
+    result = machine("channel", "add", service, "--file", str(path), "--json", *options, **fields)
     assert path.read_text() not in result.stdout + result.stderr
     path.unlink()
     return json.loads(result.stdout or "null")
@@ -95,7 +93,7 @@ def test_the_private_chat_that_sends_the_code_is_paired(
     with laptop.open("kay") as host:
         assert token not in open_detector(host).mask(f"It is {token}")
 
-    assert laptop("config", "connect", phone.account.service, "--remove", "--json").json["removed"]
+    assert laptop("channel", "remove", phone.account.service, "--json").json["removed"]
     assert (stored.exists(), read_texts(laptop, "kay")) == (False, [])
 
 
@@ -115,7 +113,7 @@ def test_the_latest_pairing_reads_even_if_the_earlier_machine_was_off(
     laptop("tick")
     assert (read_texts(laptop, "kay"), read_texts(server, "server")) == ([], ["Refund it"])
 
-    removal = server("config", "connect", phone.account.service, "--remove", "--json").json
+    removal = server("channel", "remove", phone.account.service, "--json").json
     assert removal["still_connected"] == ["kay"]
     laptop("tick")
     with laptop.open("kay") as host:
@@ -137,7 +135,7 @@ def test_a_refused_or_expired_pairing_changes_nothing(
     """NOTIFY-30."""
     service = phone.account.service
     connect(laptop, phone, env={min(PROGRAM_MARKERS): "1"}, code=6)
-    laptop("config", "connect", service, "--remove", env={min(PROGRAM_MARKERS): "1"}, code=6)
+    laptop("channel", "remove", service, env={min(PROGRAM_MARKERS): "1"}, code=6)
     connect(laptop, phone, phone.account.token, code=2)
     connect(laptop, phone, token="two words", code=2)
     connect(laptop, phone, token=f"{phone.account.token}x", code=1)

@@ -1,4 +1,4 @@
-"""`peer config connect`: connect a bot, and pair it with its owner."""
+"""`peer channel`: connect a bot and pair it with its owner, or disconnect it."""
 
 from __future__ import annotations
 
@@ -18,30 +18,31 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import read_secret
 from peer.home.storage.paths import expand_user_path
 from peer.interfaces.chat.pairing import CODE_LIFETIME_MINUTES, pair_bot, remove_bot
-from peer.interfaces.cli.commands.config import group
 from peer.interfaces.cli.confirmation import ask_secret
+from peer.interfaces.cli.groups import PeerGroup
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.service.scheduling.service import read_service_status
 from soma_protocol.errors import UsageError
 
+command = PeerGroup(
+    "channel",
+    help="Connect a Telegram or Discord bot, to talk to your agents from a phone.",
+    examples=["peer channel add telegram", "peer channel remove telegram"],
+)
 
-@group.command(
-    "connect",
+
+@command.command(
+    "add",
     context_settings={"allow_extra_args": True},  # Click's own error would repeat a token.
     short_help="Connect a Telegram or Discord bot.",
-    examples=[
-        "peer config connect telegram",
-        "peer config connect discord --file ~/token.txt",
-        "peer config connect telegram --remove",
-    ],
+    examples=["peer channel add telegram", "peer channel add discord --file ~/token.txt"],
 )
 @click.argument("service", metavar="SERVICE", type=click.Choice(get_args(Service)))
 @click.option(
     "--file", metavar="F", type=expand_user_path, help="Read the token from this file; - is stdin"
 )
-@click.option("--remove", is_flag=True, help="Disconnect the bot, and delete its stored token")
-def command(invocation: Invocation, *, service: Service, file: str | None, remove: bool) -> None:
+def add_channel(invocation: Invocation, *, service: Service, file: str | None) -> None:
     """Connect a bot on SERVICE, `telegram` or `discord`, to talk to your agents from a phone.
 
     You are asked for the bot's token, and get a code to send to the bot. It then accepts only you.
@@ -49,16 +50,22 @@ def command(invocation: Invocation, *, service: Service, file: str | None, remov
     """
     if click.get_current_context().args:
         raise UsageError("a token is not taken as an argument", "leave it out, or use --file")
-    if remove and file is not None:
-        raise UsageError("--remove and --file cannot be combined", "use only one")
+    _connect(invocation, _open_host(invocation), service, file)
+
+
+@command.command("remove", examples=["peer channel remove telegram"])
+@click.argument("service", metavar="SERVICE", type=click.Choice(get_args(Service)))
+def remove_channel(invocation: Invocation, *, service: Service) -> None:
+    """Disconnect the bot on SERVICE, and delete its stored token."""
+    _disconnect(invocation, _open_host(invocation), service)
+
+
+def _open_host(invocation: Invocation) -> LocalPeer:
     host = invocation.open_context()
     require_user(host.caller, "connect or disconnect a chat")
     if host.settings.is_hosted:
         raise UsageError(f"{host.name} is an agent, which has no bot of its own", "leave out --as")
-    if remove:
-        _disconnect(invocation, host, service)
-    else:
-        _connect(invocation, host, service, file)
+    return host
 
 
 def _connect(invocation: Invocation, host: LocalPeer, service: Service, file: str | None) -> None:
@@ -112,7 +119,7 @@ def _list_warnings(
     if remote_agents:
         yield (
             f"while this machine is off, you cannot write to {', '.join(remote_agents)}; "
-            f"if another machine stays on, run `peer config connect {service}` there"
+            f"if another machine stays on, run `peer channel add {service}` there"
         )
 
 
@@ -128,5 +135,5 @@ def _disconnect(invocation: Invocation, host: LocalPeer, service: Service) -> No
     if machines:
         output.print_warning(
             f"a bot that was connected on {', '.join(machines)} still gets notifications; "
-            f"run `peer config connect {service} --remove` there too"
+            f"run `peer channel remove {service}` there too"
         )
