@@ -35,7 +35,7 @@ class LocalServer(Phone):
         self.rate_limit = (30, 1.0)
         self.limited_count = 0
         self.contents: list[bytes] = []
-        self._root = self  # The owner's phone, which has the state of the service.
+        self._root: Any = self  # The owner's phone, which has the state of the service.
         self._others: dict[str, Self] = {}
         self._window_end_s = 0.0
         self._remaining = 0
