@@ -85,7 +85,7 @@ def test_day_from_the_phone_survives_kills(
         pair_phone(server, phone)
 
         make_routine_due(server, "books", "report")
-        phone.wait_for("Sales were 612 euros.")
+        phone.wait_for("Sales were **612** euros.")
         phone.type("/ask clerk What is our margin?")
         wait_until(lambda: find_processes("616", HOME=server.directory))
         server.power_off()
