@@ -21,6 +21,16 @@ def list_accounts_to_read(peer: LocalPeer) -> list[BotAccount]:
     return _select_won(peer, peer.address, accounts) if accounts else []
 
 
+def list_bots(peer: LocalPeer) -> list[tuple[str, BotAccount]]:
+    """Return each bot of the owner's machines, after the short name of the one that reads it."""
+    shared = [
+        (peer.short_name(address), account)
+        for address, account in list_shared_accounts(peer)
+        if _select_won(peer, address, [account])
+    ]
+    return [*((peer.name, account) for account in list_accounts_to_read(peer)), *shared]
+
+
 def list_services_read_by(peer: LocalPeer, machine: str) -> list[str]:
     """Return the services whose chat another machine reads, given its full address."""
     accounts = [account for address, account in list_shared_accounts(peer) if address == machine]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from contextlib import suppress
+from typing import get_args
 
 from peer.agents.requests.board import load_board
 from peer.agents.requests.orders import give_order
@@ -11,6 +12,7 @@ from peer.channels.bots.base import INVITATION_MESSAGE, OutgoingMessage, Private
 from peer.channels.notifier_exchange import share_targets, start_people
 from peer.channels.progress import Chat, Outcome
 from peer.channels.state_keys import NOTIFICATION_DUE_AT
+from peer.channels.wire import Service
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
@@ -40,6 +42,8 @@ def invite_person(host: LocalPeer, name: str, code: str) -> None:
     """
     require_user(host.caller, "invite a person")
     validate_name(name, "person")
+    if name in get_args(Service):
+        raise UsageError(f"{name} is the name of a chat service", "give the person's name")
     if get_authorization(host).find_member(name):
         remedy = "choose another name; a member can be listed in `people` without an invitation"
         raise UsageError(f"{name} is the name of a present or former member", remedy)

@@ -1,4 +1,4 @@
-"""`peer channel`: connect a bot and pair it with its owner, or disconnect it."""
+"""`peer channel`: connect a bot and pair it with its owner, and invite other people to it."""
 
 from __future__ import annotations
 
@@ -23,12 +23,13 @@ from peer.interfaces.cli.groups import PeerGroup
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.service.scheduling.service import read_service_status
+from peer.trust.people import list_joined
 from soma_protocol.errors import UsageError
 
 command = PeerGroup(
     "channel",
-    help="Connect a Telegram or Discord bot, to talk to your agents from a phone.",
-    examples=["peer channel add telegram", "peer channel remove telegram"],
+    help="Connect a Telegram or Discord bot, and invite your colleagues to it.",
+    examples=["peer channel add telegram", "peer channel invite manager", "peer channel list"],
 )
 
 
@@ -45,8 +46,9 @@ command = PeerGroup(
 def add_channel(invocation: Invocation, *, service: Service, file: str | None) -> None:
     """Connect a bot on SERVICE, `telegram` or `discord`, to talk to your agents from a phone.
 
-    You are asked for the bot's token, and get a code to send to the bot. It then accepts only you.
-    This machine reads the chat from then on, so run the command on one that stays on.
+    You are asked for the bot's token, and get a code to send to the bot. It then accepts only you,
+    and the people whom you invite. This machine reads the chat from then on, so run the command on
+    one that stays on.
     """
     if click.get_current_context().args:
         raise UsageError("a token is not taken as an argument", "leave it out, or use --file")
@@ -62,7 +64,7 @@ def remove_channel(invocation: Invocation, *, service: Service) -> None:
 
 def _open_host(invocation: Invocation) -> LocalPeer:
     host = invocation.open_context()
-    require_user(host.caller, "connect or disconnect a chat")
+    require_user(host.caller, "see or change the chat's bots and people")
     if host.settings.is_hosted:
         raise UsageError(f"{host.name} is an agent, which has no bot of its own", "leave out --as")
     return host
@@ -88,6 +90,7 @@ def _connect(invocation: Invocation, host: LocalPeer, service: Service, file: st
     lines = [
         output.sanitize_line(f"paired with {message.user_name} (user {message.user})"),
         f"only {host.name} reads this chat now; messages from before the code are ignored",
+        *(_format_person(_describe_person(host, person)) for person in list_joined(host, service)),
     ]
     output.print_committed(invocation, result, lambda: lines)
     for warning in _list_warnings(service, remote_agents, is_running=is_running):
@@ -102,7 +105,7 @@ def _show_instructions(instructions: str) -> None:
         indent = "  " if line.startswith(" ") else ""
         click.echo(indent + output.sanitize_line(line.strip()), err=True)
     output.print_line(
-        f"Whoever sends the code commands your agents. Waiting {CODE_LIFETIME_MINUTES} minutes...",
+        f"The sender of this code commands your agents. Waiting {CODE_LIFETIME_MINUTES} minutes...",
         err=True,
     )
 
