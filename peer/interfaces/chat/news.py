@@ -183,7 +183,8 @@ def _copy_for_approvers(entry: Notification) -> Iterator[Notification]:
     for name in entry.approval.approvers if entry.approval else ():
         assert entry.approval is not None
         approval = restrict_to_approver(entry.approval, name)
-        yield entry._replace(text=describe_approval(approval).text, approval=approval, person=name)
+        text, is_awaited = describe_approval(approval).text, approval.requester == name
+        yield entry._replace(text=text, approval=approval, person=name, is_urgent=is_awaited)
 
 
 def _get_time_ms(entry: Notification) -> int:

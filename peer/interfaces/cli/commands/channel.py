@@ -8,22 +8,33 @@ from typing import get_args
 
 import click
 
+from peer.agents.replication.receive import refresh_copies
 from peer.agents.status import list_agents
-from peer.channels.bots.accounts import load_bot_class
-from peer.channels.election import list_shared_accounts
+from peer.channels.bots.accounts import load_bot_class, open_bot
+from peer.channels.election import list_bots, list_shared_accounts
 from peer.channels.wire import Service
 from peer.home.caller import require_user
 from peer.home.config.channel_settings import get_bot_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import read_secret
 from peer.home.storage.paths import expand_user_path
+from peer.home.text import Row
+from peer.interfaces.chat.invitations import (
+    CODE_LIFETIME_DAYS,
+    create_code,
+    has_expired,
+    invite_person,
+    remove_person,
+)
 from peer.interfaces.chat.pairing import CODE_LIFETIME_MINUTES, pair_bot, remove_bot
 from peer.interfaces.cli.confirmation import ask_secret
 from peer.interfaces.cli.groups import PeerGroup
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.conversation import list_agents_naming
 from peer.interfaces.formatting import output
 from peer.service.scheduling.service import read_service_status
-from peer.trust.people import list_joined
+from peer.trust.people import Person, list_joined, load_people
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import UsageError
 
 command = PeerGroup(
@@ -55,11 +66,117 @@ def add_channel(invocation: Invocation, *, service: Service, file: str | None) -
     _connect(invocation, _open_host(invocation), service, file)
 
 
-@command.command("remove", examples=["peer channel remove telegram"])
-@click.argument("service", metavar="SERVICE", type=click.Choice(get_args(Service)))
-def remove_channel(invocation: Invocation, *, service: Service) -> None:
-    """Disconnect the bot on SERVICE, and delete its stored token."""
-    _disconnect(invocation, _open_host(invocation), service)
+@command.command(
+    "invite", short_help="Invite a colleague to the bot.", examples=["peer channel invite manager"]
+)
+@click.argument("name")
+def invite(invocation: Invocation, *, name: str) -> None:
+    """Print a code with which a colleague joins the bot as NAME. It works once, for three days.
+
+    They can then ask the agents that have NAME in `people` in their agent.toml, and decide the
+    calls of the connections that have it in `approvers`. They need no machine of their own.
+    """
+    host = _open_host(invocation)
+    if not (bots := list_bots(host)):
+        raise UsageError("no bot is connected", "connect one with `peer channel add telegram`")
+    code = create_code(host)
+    instructions = []
+    for _, account in bots:
+        with open_bot(account) as bot:
+            instructions.append(bot.describe_invitation(code))
+    invite_person(host, name, code)
+    person = _describe_person(host, load_people(host)[name])
+    lines = [
+        f"Send this to {name} in private. It works once, within {CODE_LIFETIME_DAYS} days.",
+        "",
+        *"\n".join(instructions).split("\n"),
+        "",
+        _format_person(person),
+    ]
+    result = person | {"code": code, "instructions": instructions}
+    output.print_committed(invocation, result, lambda: lines)
+    if not (person["agents"] or person["approves"]):
+        output.print_warning(
+            f'no agent names {name} yet; put people = ["{name}"] in an agent.toml, or '
+            f'approvers = ["{name}"] under a connection, and run `peer agent add AGENT`'
+        )
+    reads_discord = any(reader == host.name and bot.service == "discord" for reader, bot in bots)
+    if reads_discord and host.folder and not read_service_status(host.folder).pid:
+        output.print_warning(
+            "Discord delivers the code only to a running service; "
+            "start one with `peer config schedule 5m`"
+        )
+
+
+@command.command("list", examples=["peer channel list"])
+def list_channels(invocation: Invocation) -> None:
+    """List the bots, and the invited people with their rights."""
+    host = _open_host(invocation)
+    refresh_copies(host)
+    bots = [
+        {"service": bot.service, "user": bot.user, "reader": reader}
+        for reader, bot in list_bots(host)
+    ]
+    people = [
+        _describe_person(host, person)
+        for person in load_people(host).values()
+        if person.state != "removed"
+    ]
+    lines = [
+        f"{bot['service']}: you are user {bot['user']}; {bot['reader']} reads it" for bot in bots
+    ]
+    lines = lines or ["No bot is connected. Connect one with `peer channel add telegram`."]
+    lines += map(_format_person, people)
+    output.print_committed(invocation, {"bots": bots, "people": people}, lambda: lines)
+
+
+def _describe_person(host: LocalPeer, person: Person) -> Row:
+    return {
+        "name": person.name,
+        "state": "expired" if has_expired(host, person) else person.state,
+        "service": person.service or None,
+        "user": person.user or None,
+        "agents": list_agents_naming(host, person.name),
+        "approves": list_agents_naming(host, person.name, as_approver=True),
+    }
+
+
+def _format_person(person: Row) -> str:
+    state = f"user {person['user']} on {person['service']}" if person["user"] else person["state"]
+    rights = [
+        f"{verb} {', '.join(person[key])}"
+        for key, verb in (("agents", "can ask"), ("approves", "approves calls of"))
+        if person[key]
+    ]
+    return f"{person['name']}: {'; '.join([state, *(rights or ['no agent names them'])])}"
+
+
+@command.command(
+    "remove",
+    short_help="Disconnect a bot, or remove a colleague.",
+    examples=["peer channel remove telegram", "peer channel remove manager"],
+)
+@click.argument("name")
+def remove_channel(invocation: Invocation, *, name: str) -> None:
+    """Disconnect the bot NAME, `telegram` or `discord`, or remove the invited person NAME.
+
+    A bot's stored token is deleted from this machine. A person's open requests are cancelled.
+    """
+    host = _open_host(invocation)
+    for service in get_args(Service):
+        if service == name:
+            _disconnect(invocation, host, service)
+            return
+    cancelled, gaps = remove_person(host, name)
+    lines = [f"removed {name}"]
+    if cancelled:
+        lines.append(f"cancelling their requests: {', '.join(each[:8] for each in cancelled)}")
+    result = {"name": name, "removed": True, "cancelled": cancelled}
+    output.print_committed(invocation, result, lambda: lines)
+    if machines := list_own_machines(host):
+        output.print_warning(f"on {', '.join(machines)}, this takes effect with the next sync")
+    for gap in gaps:
+        output.print_warning(gap)
 
 
 def _open_host(invocation: Invocation) -> LocalPeer:
