@@ -24,6 +24,7 @@ from peer.interfaces.formatting.approvals import (
     list_context,
 )
 from peer.interfaces.formatting.hints import complete_hints
+from peer.interfaces.formatting.literal_text import is_changed_by_rendering
 from peer.interfaces.formatting.output import MARGIN, bold, dim, sanitize_line, sanitize_text
 from peer.interfaces.formatting.terminal import MIN_COLUMNS, display_width, wrap_advice, wrap_line
 from peer.trust.approvals.kinds import format_id
@@ -65,6 +66,8 @@ def _format_markdown(text: str, width: int) -> list[str] | None:
     """Return the styled rows of sanitized Markdown, or None if they would misrepresent it."""
     markdown = Markdown("", code_theme="ansi_light", hyperlinks=False)
     markdown.parsed = _PARSER.parse(text)
+    if is_changed_by_rendering(markdown.parsed):
+        return None
     words = Counter(_WORD.findall(text))
     for token in markdown.parsed:
         if token.type == "fence":

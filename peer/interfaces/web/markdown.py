@@ -13,6 +13,7 @@ from markdown_it.token import Token
 from markupsafe import Markup
 
 from peer.home.text import may_have_huge_table
+from peer.interfaces.formatting.literal_text import is_changed_by_rendering
 from peer.interfaces.web.filters import replace_control_characters
 
 MAX_MARKDOWN_CHARS = 20_000  # Longer text is shown unformatted.
@@ -22,10 +23,12 @@ _WEB_ADDRESS = re.compile(r"https?://([a-z0-9.-]+)(:[0-9]+)?([/?#]|$)", re.IGNOR
 def render_markdown(text: str) -> Markup:
     """Return the sanitised HTML of a Markdown text."""
     if len(text) > MAX_MARKDOWN_CHARS or may_have_huge_table(text):
-        return Markup("<pre>{}</pre>").format(replace_control_characters(text))
+        return _render_literally(text)
     # A reference definition is invisible, and each use of it would repeat its address.
     parser = MarkdownIt("js-default", {"html": False, "breaks": True})
     tokens = parser.disable(["image", "reference"]).parse(text)
+    if is_changed_by_rendering(tokens):
+        return _render_literally(text)
     for token in tokens:
         token.attrs.pop("style", None)  # The content security policy forbids a column's alignment.
         if token.type in ("heading_open", "heading_close"):
@@ -33,6 +36,10 @@ def render_markdown(text: str) -> Markup:
         _restrict_links(token.children or [])
     # Entities can spell control characters, so these are replaced last.
     return Markup(replace_control_characters(parser.renderer.render(tokens, parser.options, {})))
+
+
+def _render_literally(text: str) -> Markup:
+    return Markup("<pre>{}</pre>").format(replace_control_characters(text))
 
 
 def _restrict_links(tokens: list[Token]) -> None:
