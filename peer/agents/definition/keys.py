@@ -133,6 +133,8 @@ def _check_function(reference: str, request: AgentRequest) -> None:
     """Raise `UsageError` unless a `FILE:FUNCTION` exists. The file is parsed, but not run."""
     file, name = _split_function(reference)
     path = os.path.join(request.directory, file)
+    if os.path.exists(path) and not os.path.isfile(path):  # Opening an agent's FIFO would hang.
+        raise UsageError(f"{path} is not a regular file", "correct the path")
     try:
         with open(path, "rb") as source:
             module = ast.parse(source.read(), path)
