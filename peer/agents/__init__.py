@@ -10,7 +10,7 @@
     request_summaries  The state of each request in one database, and what it waits for.
     final_text  The reader of a turn's final text, and the notices about failures.
     memory      The search in an agent's mail, journal, summaries and notes.
-    workspace   The instructions, skills and notes, and the changes that an agent proposes.
+    workspace   The instructions, skills and notes, and the checks of a change to them.
     snapshots   The states of its directory around each turn, for review, undo and copies.
     briefing    The data that a turn is given, and its text.
     replication The copies of an agent on its owner's other machines.
@@ -21,8 +21,10 @@
     files       The files that a turn may attach to its messages, or read as documents.
     upload_paths  The same for its calls, which get copies of them.
     web         Read public web pages.
-    turn        `Turn`, the tools with which a turn acts.
     hosting     Add an agent to a machine, change it and remove it.
+    plan_description  The grants and the warnings that its owner is shown before that.
+    proposals   The changes that an agent asks its owner for.
+    turn        `Turn`, the tools with which a turn acts.
     repair      Repair a machine together with its agents.
     teams       Check a directory of agents that are added together.
     status      An agent's state and its past turns, for its owner.

@@ -171,7 +171,11 @@ class AgentRemoval:
 
 
 def plan_agent(
-    host: LocalPeer, name: str, directory: str | None, options: Mapping[str, Any]
+    host: LocalPeer,
+    name: str,
+    directory: str | None,
+    options: Mapping[str, Any],
+    proposed: bytes = b"",
 ) -> AgentPlan:
     """Check a request to add an agent to the machine of `host`, or to change its options.
 
@@ -180,6 +184,7 @@ def plan_agent(
         name: The agent's name.
         directory: Its directory, or None to keep that of an existing agent.
         options: The values of the given options, by the names of their keys in `agent.toml`.
+        proposed: The content that is to replace that file, if any.
 
     Raises:
         UsageError: The name, the file or an option is unusable, or `host` cannot host agents.
@@ -215,7 +220,7 @@ def plan_agent(
             f"~/agents/{name}`"
         )
     request = AgentRequest(host, name, directory, previous, options)
-    return AgentPlan(request, folder, build_definition(request, applied), is_admitted)
+    return AgentPlan(request, folder, build_definition(request, applied, proposed), is_admitted)
 
 
 def refresh_roster(host: LocalPeer) -> Roster:

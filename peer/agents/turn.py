@@ -529,23 +529,27 @@ class Turn(Generic[PeerT]):
         """
         reminders.remove_own_routine(self._operations.local, name)
 
-    def propose(self, path: str, text: str, *, old: str = "") -> ProposedChange:
-        """Ask the owner to approve a change to the agent's instructions or skills.
+    def propose(
+        self, path: str, text: str, *, old: str = "", instructions: str = ""
+    ) -> ProposedChange:
+        """Ask the owner to approve a change to the agent, or a new agent.
 
         The turn does not wait. Later turns find the outcome in `briefing.proposals`.
 
         Args:
-            path: An instruction file such as `AGENTS.md`, or `skills/NAME/SKILL.md`.
+            path: An instruction file such as `AGENTS.md`, or `skills/NAME/SKILL.md`. If the owner
+                has asked for it, also `agent.toml`, or `agents/NAME` for a new agent.
             text: The text to append, or the content of a new file.
             old: A passage that the file has exactly once, which `text` replaces instead.
+            instructions: The `AGENTS.md` of a new agent, whose `agent.toml` is `text`.
 
         Raises:
             UsageError: The change is too large or not allowed, or five are already waiting.
             SecretError: The diff seems to contain a secret.
         """
-        from peer.agents.workspace.proposals import propose_change
+        from peer.agents.proposals.lifecycle import propose_change
 
-        return propose_change(self._operations.local, path, text, old)
+        return propose_change(self._operations.local, path, text, old, instructions)
 
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Set the turn's summary, and optionally a reminder of it after a delay.

@@ -132,6 +132,8 @@ def find_obstacle(approval: Approval) -> str:
     size = len(describe_approval(approval).text)
     if len(approval.text) > MAX_TEXT_CHARS or size > MAX_SHOWN_CHARS:
         return f"this is too long to approve here; run `peer approve` on {approval.sender}"
+    if approval.needs_terminal and not approval.obstacle:
+        return f"run `peer approve {format_id(approval)}` at a terminal"
     return approval.obstacle
 
 

@@ -400,6 +400,7 @@ class OpenApproval:
         is_correctable: Whether a decision may change the fields.
         request_title: The start of the request's first message, or "".
         approvers: The people who may decide it besides the owner.
+        needs_terminal: Whether a chat can only deny it.
     """
 
     id: ApprovalId
@@ -419,6 +420,7 @@ class OpenApproval:
     is_correctable: bool = False
     request_title: Line = ""
     approvers: Annotated[tuple[PeerName, ...], AtMost(limits.named_people_max)] = ()
+    needs_terminal: bool = False
 
 
 @record(kw_only=True)
@@ -459,6 +461,7 @@ class UserDecision:
         corrections: The changes to the fields of a call.
         max_fields: The fields for which the rule of `is_lasting` also allows a smaller number.
         any_fields: The fields for which it allows any value.
+        is_from_terminal: Whether the user made it on the author's machine, and not in a chat.
     """
 
     kind: ClassVar[str] = "decision"
@@ -471,6 +474,7 @@ class UserDecision:
     corrections: Annotated[tuple[FieldCorrection, ...], AtMost(limits.approval_fields_max)] = ()
     max_fields: FieldNames = ()
     any_fields: FieldNames = ()
+    is_from_terminal: bool = False
 
 
 @record(kw_only=True)

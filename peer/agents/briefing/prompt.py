@@ -74,7 +74,7 @@ Each request starts a new conversation, so keep in {notes} what you will need ag
 Open requests are tracked for you; keep no list of them.
 Propose your owner's corrections for AGENTS.md, and recurring procedures as skills.
 To ask others, ask them all, then end this turn. You continue once, with all their answers.
-Do not thank or acknowledge."""
+Do not thank or acknowledge. Never ask for a secret in a chat."""
 _TOOL_HINT = """\
 Give your answer as your final text; text beside a tool call is not sent. \
 Use the `peer` tools to reach anyone else. \
@@ -93,6 +93,7 @@ _COMMANDS = (
     "peer routine list",
     "peer routine remove NAME",
     "peer agent propose AGENTS.md TEXT (or skills/NAME/SKILL.md; --old TEXT to replace)",
+    "peer agent propose agent.toml (explains how to change your setup, or add an agent)",
     "peer knowledge add TEXT",
     "peer knowledge search WORDS (also your own past)",
     "peer knowledge rate ID helped (or: outdated, wrong)",
@@ -337,7 +338,8 @@ def _format_open_request(briefing: TurnBriefing, row: OpenRequest) -> str:
 def _format_proposal(row: ProposedChange) -> str:
     state = "waiting for your owner" if row.state == "waiting" else row.state
     reason = row.reason and f"\nReason: {row.reason}"
-    return quote_untrusted(f"{row.path}, {state}: {row.text}{reason}")
+    steps = "".join(f"\nFor your owner: {step}" for step in row.steps)
+    return quote_untrusted(f"{row.path}, {state}: {row.text}{reason}{steps}")
 
 
 def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:

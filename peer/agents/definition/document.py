@@ -72,12 +72,15 @@ class Definition:
     is_engine_writable: bool
 
 
-def build_definition(request: AgentRequest, applied: bytes | None) -> Definition:
+def build_definition(
+    request: AgentRequest, applied: bytes | None, proposed: bytes = b""
+) -> Definition:
     """Read an agent's file, apply the options to it, and check the result.
 
     Args:
         request: The agent and the options.
         applied: The content that was stored with its configuration, if any.
+        proposed: The content that is to replace the file, if any.
 
     Raises:
         UsageError: The file or an option is invalid, or the agent would have no runner.
@@ -88,7 +91,8 @@ def build_definition(request: AgentRequest, applied: bytes | None) -> Definition
     is_engine_writable = bool(
         original and applied is None and previous and paths.can_write(previous, request.directory)
     )
-    document = _Document(request, original)
+    check_size(DEFINITION_FILE, proposed)
+    document = _Document(request, proposed or original)
     if is_engine_writable and request.options:
         raise UsageError(
             f"{document.path} has never been applied, and the agent could have written it",
@@ -123,6 +127,15 @@ def parse_routine(request: AgentRequest, name: str, table: Mapping[str, Any]) ->
     except UsageError as error:  # The caller knows the table's place.
         problem = error.problem.removeprefix(f"routines.{name}").lstrip(".: ")
         raise UsageError(problem, error.remedy) from error
+
+
+def describe_syntax() -> str:
+    """Return a line with an example for each key, below the heading of its table."""
+    lines = [f"{key.name} = {key.example}" for key in list_keys().values()]
+    lines += ["[routines.NAME]", *(f"{key} = {text}" for key, text in _ROUTINE_EXAMPLES.items())]
+    lines += ["[connections.NAME]"]
+    lines += (f"{key} = {example}" for key, (_, example) in CONNECTION_KEYS.items())
+    return "\n".join(lines)
 
 
 def uses_model(directory: str) -> bool:

@@ -132,10 +132,6 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.connections.approvals import announce_calls
 
         announce_calls(peer)
-    if get_authorization(peer).may_act and list_proposals(peer, "waiting", "approved"):
-        from peer.agents.workspace.proposals import update_proposals
-
-        update_proposals(peer)
 
 
 def _follow_requests(peer: LocalPeer) -> None:

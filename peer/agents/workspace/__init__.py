@@ -4,7 +4,6 @@ reader     Read them for an engine's prompt, and say what is left out.
 omissions  The files, skills and scheduled jobs that an agent's turns do not use.
 edits      Check a change to the instructions, and write it as a diff.
 store      The states of the changes that an agent has proposed.
-proposals  Propose a change, ask the owner, and apply it.
 
 *Instructions* and skills have the owner's authority, so a sandboxed engine cannot write them.
 *Notes* are the agent's to write, so a model gets them only as data. No file is both.

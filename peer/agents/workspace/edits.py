@@ -46,11 +46,13 @@ class Edit(NamedTuple):
         path: The file, relative to the agent's directory and with slashes.
         text: The new text.
         old: The passage that it replaces, or "" to append it.
+        instructions: The `AGENTS.md` of a new agent, whose `agent.toml` is the text.
     """
 
     path: str
     text: str
     old: str
+    instructions: str = ""
 
 
 class EditPlan(NamedTuple):
@@ -89,7 +91,11 @@ def read_content(directory: str, path: str) -> str:
 
 def plan_edit(directory: str, edit: Edit) -> EditPlan:
     """Return the effect of an edit on the present file, or raise `UsageError` if it has none."""
-    before = read_content(directory, edit.path)
+    return edit_content(read_content(directory, edit.path), edit)
+
+
+def edit_content(before: str, edit: Edit) -> EditPlan:
+    """Return the effect of an edit on a file's text, or raise `UsageError` if it has none."""
     newline = "\r\n" if "\r\n" in before else "\n"
     text, old = edit.text.replace("\n", newline), edit.old.replace("\n", newline)
     if old and (count := before.count(old)) != 1:
@@ -114,12 +120,17 @@ def _split_lines(content: str) -> list[str]:
     return content.replace("\r\n", "\n").removesuffix("\n").split("\n") if content else []
 
 
-def check_edit(config: AgentConfig, edit: Edit) -> EditPlan:
-    """Return the same as `plan_edit`, or raise `UsageError` if the edit is not allowed."""
+def check_text(edit: Edit) -> None:
+    """Raise `UsageError` if an edit is too large, or has a character that a person cannot see."""
     if max(map(len, edit)) > MAX_DIFF_BYTES:
         raise UsageError(f"the change exceeds {MAX_DIFF_BYTES:,} bytes", "propose a smaller one")
     if hidden := re.search(_HIDDEN, re.sub(_JOINER, "", f"{edit.path} {edit.text}")):
         raise UsageError(f"the change has the hidden character U+{ord(hidden[0]):04X}", "remove it")
+
+
+def check_edit(config: AgentConfig, edit: Edit) -> EditPlan:
+    """Return the same as `plan_edit`, or raise `UsageError` if the edit is not allowed."""
+    check_text(edit)
     _check_path(config, edit.path)
     plan = plan_edit(config.directory, edit)
     if _list_settings(plan.before) != _list_settings(plan.after):
@@ -171,7 +182,8 @@ def _check_path(config: AgentConfig, path: str) -> None:
     if not path.endswith(".md") or path not in in_use:
         raise UsageError(
             f"{path[:80]!r} is not an instruction file or a skill",
-            f"name AGENTS.md or {SKILLS_FOLDER}/NAME/{SKILL_FILE}, and write your notes yourself",
+            f"name AGENTS.md, {SKILLS_FOLDER}/NAME/{SKILL_FILE}, agent.toml, or agents/NAME for a "
+            "new agent, and write your notes yourself",
         )
 
 

@@ -8,7 +8,9 @@ None is `open`, because the owner's approval is a row in the host's database. Th
 derived from this one, so a proposal follows its agent to another machine.
 
 The `details` of a row have the `edit`, the `turn` that proposed it, the number of `failures`, the
-approved `versions` of the file, and the turn that it was `decided_after`.
+approved `versions` of the file, and the turn that it was `decided_after`. A definition has its
+`review` instead of versions, with the `basis` for which that was made, any `obstacle`, and the
+`steps` that remain for the owner.
 """
 
 from __future__ import annotations
@@ -25,19 +27,21 @@ _PREVIEW_CHARS = 80
 
 
 class ProposedChange(TypedRow):
-    """A change to its instructions or skills that an agent has proposed.
+    """A change to its instructions or its `agent.toml`, or a new agent, that an agent has proposed.
 
     Attributes:
-        path: The file, relative to the agent's directory.
+        path: The file, relative to the agent's directory, or `agents/NAME`.
         text: The start of the new text.
         state: `waiting` for the owner, `approved` but not yet written, `applied` or `denied`.
         reason: The owner's reason for a denial, the reason why it waits again, or "".
+        steps: The things that the owner must do at a terminal, each with its command.
     """
 
     path: str
     text: str
     state: str
     reason: str
+    steps: list[str]
 
 
 def list_proposals(agent: LocalPeer, *states: str) -> list[Approval]:
@@ -46,11 +50,20 @@ def list_proposals(agent: LocalPeer, *states: str) -> list[Approval]:
     return [row for state in states for row in store.select(kind=PROPOSAL, state=state)]
 
 
+def get_terminal_keys(row: Approval) -> list[str]:
+    """Return the keys of `agent.toml` that keep a chat from approving a proposal."""
+    return list(row.details.get("review", {}).get("terminal_keys", ()))
+
+
 def describe_proposal(row: Approval) -> ProposedChange:
     """Return a stored proposal as its agent sees it."""
-    path, text, _ = row.details["edit"]
+    path, text, *_ = row.details["edit"]
     preview = one_line(text, _PREVIEW_CHARS)
-    return ProposedChange(path=path, text=preview, state=row.state, reason=row.reason)
+    steps = [] if row.state == "denied" else row.details.get("steps", [])
+    if row.state == "waiting" and (keys := get_terminal_keys(row)):
+        steps = [f"a chat cannot approve {', '.join(keys)}; run `peer approve`", *steps]
+    reason = row.reason or row.details.get("obstacle", "")
+    return ProposedChange(path=path, text=preview, state=row.state, reason=reason, steps=steps)
 
 
 def list_current_proposals(agent: LocalPeer) -> list[ProposedChange]:

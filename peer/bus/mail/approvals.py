@@ -75,7 +75,15 @@ _ALREADY_CLOSED = (
 _MAX_LINE_CHARS = 14_000  # The sentence of a rule must fit into one item.
 _DECIDED = "decided"  # The state of a copy whose decision is on its way.
 _IN_EFFECT = "in effect"  # The stored state of a rule's copy, which is listed as `approved`.
-_DETAILS = ("agent", "request", "request_title", "requester", "purpose", "is_correctable")
+_DETAILS = (
+    "agent",
+    "request",
+    "request_title",
+    "requester",
+    "purpose",
+    "is_correctable",
+    "needs_terminal",
+)
 
 
 class RemoteApprovals(ApprovalKind):
@@ -118,6 +126,7 @@ class RemoteApprovals(ApprovalKind):
             approval, options, approve=approval.state == "approved", always=approval.is_lasting
         )
         decision = replace(decision, reason=one_line(approval.reason, limits.line_chars_max))
+        decision = replace(decision, is_from_terminal=True)  # No chat comes this way.
         try:
             _send_decision(self.peer, approval.sender, decision, lambda: None)
         except _DecidedError:
@@ -256,6 +265,9 @@ def decide_shown_approval(
 
 
 def _apply_user_decision(peer: LocalPeer, approval: Approval, decision: UserDecision) -> Approval:
+    if decision.is_approved and approval.needs_terminal and not decision.is_from_terminal:
+        remedy = f"run `peer approve {format_id(approval)}` at a terminal"
+        raise UsageError("a chat cannot approve this", remedy)
     options = DecisionOptions(
         corrections={correction.name: correction.text for correction in decision.corrections},
         max_fields=decision.max_fields,
@@ -407,6 +419,7 @@ def _describe_approval(approval: Approval) -> OpenApproval:
         fields=json.dumps(approval.fields, ensure_ascii=False) if approval.fields else "",
         is_correctable=approval.is_correctable,
         approvers=approval.approvers,
+        needs_terminal=approval.needs_terminal,
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
         notes=tuple(map(fit, approval.notes[: limits.evidence_max])),
     )

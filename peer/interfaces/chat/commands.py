@@ -282,6 +282,6 @@ def _format_help() -> str:
                 for word, (arguments, summary) in _list_usages().items()
             ),
             *operation_commands.describe_operations(_list_operations()),
-            "\nButtons decide and correct approvals. A chat cannot use your steward key.",
+            "\nButtons decide and correct approvals. New rights need a terminal.",
         ]
     )

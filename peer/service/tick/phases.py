@@ -315,8 +315,13 @@ def _follow_up_questions(tick: Tick) -> None:
 
 def _update_agent(tick: Tick) -> None:
     from peer.agents.runner.launcher import update_agent
+    from peer.agents.workspace.store import list_proposals
 
     update_agent(tick.peer)
+    if get_authorization(tick.peer).may_act and list_proposals(tick.peer, "waiting", "approved"):
+        from peer.agents.proposals.lifecycle import update_proposals
+
+        update_proposals(tick.peer)
 
 
 def _is_gossip_due(tick: Tick) -> bool:

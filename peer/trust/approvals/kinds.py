@@ -102,7 +102,7 @@ _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
     "outlet": "peer.agents.turns.senders:OutletApprovals",
-    "proposed_change": "peer.agents.workspace.proposals:ProposalApprovals",
+    "proposed_change": "peer.agents.proposals.lifecycle:ProposalApprovals",
     RULE_KIND: "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",

@@ -67,6 +67,7 @@ class Approval(JsonModel):
         is_correctable: Whether the user may change the fields.
         approvers: The names of the people who may decide it once, besides the owner.
         decided_by: The name of the one who decides it, or "" for the owner.
+        needs_terminal: Whether a chat can only deny it.
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
         message_id: The ID of the message with which a steward's mailbox was asked, if any.
@@ -99,6 +100,7 @@ class Approval(JsonModel):
     is_correctable: bool = False
     approvers: tuple[str, ...] = ()
     decided_by: str = ""
+    needs_terminal: bool = False
 
 
 class ApprovalStore(Store):

@@ -1,12 +1,15 @@
-"""`peer agent propose`: the command and tool with which an agent proposes an instruction."""
+"""`peer agent propose`: the command and tool with which an agent proposes a change."""
 
 from __future__ import annotations
 
 from typing import Annotated
 
-from peer.agents.workspace.proposals import propose_change
+from peer.agents.journal.replay import find_calling_turn
+from peer.agents.proposals.definitions import describe_usage, is_definition
+from peer.agents.proposals.lifecycle import propose_change
 from peer.agents.workspace.store import ProposedChange
 from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.operation import Note, Result, Tool, operation
 from peer.interfaces.parameters import Param
 
@@ -20,13 +23,16 @@ from peer.interfaces.parameters import Param
             "propose_change",
             "Ask your owner to change your instructions (path: AGENTS.md) or a skill"
             " (skills/NAME/SKILL.md, whose first line says when to use it). `text` is appended,"
-            " or replaces the exact passage `old`.",
+            " or replaces the exact passage `old`. For routines, settings or a new agent, first"
+            " give only the path agent.toml.",
         )
     ],
     examples=[
         'peer agent propose AGENTS.md "Never promise a delivery date."',
         'peer agent propose AGENTS.md "within 30 days" --old "within 14 days"',
         "peer agent propose skills/refund/SKILL.md --file draft.md",
+        "peer agent propose agent.toml --file routine.toml",
+        'peer agent propose agents/greeter --file new.toml --instructions "Be brief."',
     ],
 )
 def propose(
@@ -35,17 +41,29 @@ def propose(
     text: Annotated[str, Param(metavar="TEXT", is_text=True)] = "",
     *,
     old: Annotated[str, Param(metavar="TEXT")] = "",
-) -> Result[ProposedChange]:
-    """In an agent's turn, propose an instruction or a skill.
+    instructions: Annotated[str, Param(metavar="TEXT")] = "",
+) -> Result[ProposedChange | Row]:
+    """In an agent's turn, propose an instruction, a setting or an agent.
 
     TEXT is appended to the file PATH, or creates it, once the owner has approved the diff with
     `peer approve`. Later briefings have the outcome.
 
+    If the owner has asked for it, PATH can be agent.toml, or agents/NAME for a new agent whose
+    agent.toml is TEXT. Without TEXT, those two show the syntax and the present file.
+
     Args:
         old: Replace this passage instead, which the file must have exactly once.
+        instructions: The AGENTS.md of a new agent.
     """
-    proposal = propose_change(peer, path, text, old)
+    if (
+        is_definition(path)
+        and not (text.strip() or old or instructions)
+        and find_calling_turn(peer)
+    ):
+        usage = describe_usage(peer)
+        return Result({"usage": usage}, map(Note, usage.splitlines()))
+    proposal = propose_change(peer, path, text, old, instructions)
     line = f"You have already proposed this, and it is {proposal.state}."
     if proposal.state == "waiting":
         line = "Proposed. Tell your owner that it takes effect only once they approve it."
-    return Result(proposal, [Note(line)])  # Stdout is the final text.
+    return Result(proposal, [Note(line), *map(Note, proposal.steps)])  # Stdout is the final text.

@@ -9,26 +9,21 @@ from typing import Any
 import click
 
 from peer.agents.definition.config import dump_agent_config
-from peer.agents.definition.connections import describe_missing_secret, list_moved_secrets
+from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import (
     UNCONFINED_ANSWERS,
-    describe_grants,
-    describe_routines,
-    list_risks,
-    list_usable_agents,
 )
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.engine_keys import list_engine_warnings, list_folder_omissions
 from peer.agents.definition.oauth import describe_missing_login
-from peer.agents.hosting import AgentPlan, may_replace_copies, plan_agent, plan_removal
+from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
+from peer.agents.plan_description import describe_plan, list_plan_risks
 from peer.agents.snapshots.tracking import list_snapshot_gaps
 from peer.agents.teams import plan_team, read_team
 from peer.agents.turns.causes import get_text
 from peer.agents.workspace.omissions import list_omissions
 from peer.engines.environment import record_user_environment
-from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
-from peer.home.secret_formats import locate_formats
 from peer.home.text import format_count, one_line
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
@@ -177,8 +172,8 @@ def add_command(
         plan = plan_agent(host, name, directory, options | {"connections": tables})
     plan = _confirm_unconfined_answers(plan, is_confirmed=answer_unconfined, yes=yes)
     if plan.has_changes:
-        changes = _describe_plan(host, plan)
-        risks = [*imported.list_risks(), *_list_plan_risks(plan)]
+        changes = describe_plan(host, plan)
+        risks = [*imported.list_risks(), *list_plan_risks(plan)]
         confirm_changes(changes, risks, yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
@@ -212,8 +207,8 @@ def _add_team(
     for omission in omissions:
         output.print_warning(omission)
     if changed := [plan for plan in plans if plan.has_changes]:
-        changes = [line for plan in changed for line in (*_describe_plan(host, plan), "")]
-        risks = [f"{plan.name}: {risk}" for plan in changed for risk in _list_plan_risks(plan)]
+        changes = [line for plan in changed for line in (*describe_plan(host, plan), "")]
+        risks = [f"{plan.name}: {risk}" for plan in changed for risk in list_plan_risks(plan)]
         risks += list_team_risks(directory, plans)
         confirm_changes(changes, risks, yes=yes, default=True, width=80)
     is_admitted = all(plan.is_admitted for plan in plans)
@@ -336,36 +331,6 @@ def _confirm_unconfined_answers(plan: AgentPlan, *, is_confirmed: bool, yes: boo
         confirm_changes([change], [UNCONFINED_ANSWERS], yes=False, default=False, width=80)
     config = replace(plan.config, confirmed_runner=plan.config.runner)
     return replace(plan, definition=replace(plan.definition, config=config))
-
-
-def _describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
-    """Yield an imperative phrase for each change, and for each thing that the agent may do."""
-    config = plan.config
-    verb = "add" if plan.previous is None else "update"
-    yield f"{verb} the agent {plan.name}, which works in {config.directory}"
-    if config.role:
-        yield f"give it the role: {config.role}"
-    yield from describe_grants(host, config, plan.previous)
-    yield from describe_routines(config)
-
-
-def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
-    definition = plan.definition
-    if may_replace_copies(plan):
-        yield (
-            f"it starts anew, and replaces the copies of the earlier {plan.name}; to keep its "
-            f"memory, run `peer agent move {plan.name} DIR` on a machine with a copy"
-        )
-    if definition.edited_keys:
-        yield f"{DEFINITION_FILE} has edits that take effect: {', '.join(definition.edited_keys)}"
-    if definition.is_engine_writable:
-        yield f"the agent could have written {DEFINITION_FILE}; continue only if it is yours"
-    if any(locate_formats(definition.content.decode(errors="replace"))):
-        yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
-    yield from list_moved_secrets(plan.config, plan.previous, load_connection_secrets(plan.folder))
-    if plan.previous is None and plan.config.has_sandbox:
-        yield from list_usable_agents(plan.request.host, plan.name)
-    yield from list_risks(plan.config)
 
 
 def _format_added(outcomes: Sequence[tuple[AgentPlan, AddedAgent]]) -> Iterator[str]:

@@ -10,8 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.proposals import lifecycle
 from peer.agents.turn import run_turn_in_process
-from peer.agents.workspace import proposals
 from peer.platform import untrusted_files
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol.errors import SecretError, UsageError
@@ -228,7 +228,7 @@ def test_proposal_that_could_do_more_than_it_shows_is_refused(shop: Shop) -> Non
 
 def test_only_a_few_distinct_proposals_can_wait(shop: Shop) -> None:
     """PROPOSE-2."""
-    texts = [f"Rule {number}." for number in range(proposals.MAX_OPEN_PROPOSALS)]
+    texts = [f"Rule {number}." for number in range(lifecycle.MAX_OPEN_PROPOSALS)]
     for _ in range(2):
         shop.run(lambda turn: [turn.propose("AGENTS.md", text) for text in texts])
     shop.run(lambda turn: turn.propose("AGENTS.md", "One more."), "failed")
