@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.connections import list_moved_secrets
 from peer.agents.definition.description import (
     describe_grants,
@@ -16,6 +17,8 @@ from peer.agents.hosting import AgentPlan, may_replace_copies
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.secret_formats import locate_formats
+from peer.trust.people import load_people
+from peer.trust.policy import build_classifier
 
 
 def describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
@@ -47,3 +50,14 @@ def list_plan_risks(plan: AgentPlan) -> Iterator[str]:
     if plan.previous is None and plan.config.has_sandbox:
         yield from list_usable_agents(plan.request.host, plan.name)
     yield from list_risks(plan.config)
+    yield from _describe_unknown_people(plan.request.host, plan.config)
+
+
+def _describe_unknown_people(host: LocalPeer, config: AgentConfig) -> Iterator[str]:
+    """Yield a warning for each name that stands for no person yet, as after a typing error."""
+    approvers = (name for connection in config.connections for name in connection.approvers)
+    for name in dict.fromkeys([*config.people, *approvers]):
+        person = load_people(host).get(name)
+        is_invited = person is not None and person.state != "removed"
+        if not (is_invited or build_classifier(host).list_machines_of(name)):
+            yield f"{name} is no colleague yet; to invite them, run `peer channel invite {name}`"
