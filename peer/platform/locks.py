@@ -65,3 +65,21 @@ def lock_for_append(descriptor: int) -> None:
     """
     if sys.platform == "win32":
         _lock_byte(descriptor, _EXCLUSIVE)
+
+
+def try_lock_range(descriptor: int, start: int, length: int) -> bool:
+    """Try to share the POSIX lock on some bytes, as SQLite does. Windows always returns False."""
+    if sys.platform == "win32":
+        return False
+    else:
+        try:
+            fcntl.lockf(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB, length, start)
+        except OSError:  # A writer holds it, or the disk has no locks.
+            return False
+        return True
+
+
+def unlock_range(descriptor: int, start: int, length: int) -> None:
+    """Release a lock of `try_lock_range`."""
+    if sys.platform != "win32":
+        fcntl.lockf(descriptor, fcntl.LOCK_UN, length, start)

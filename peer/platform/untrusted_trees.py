@@ -14,7 +14,7 @@ import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import PureWindowsPath
-from typing import NamedTuple
+from typing import IO, NamedTuple
 
 from peer.platform.deletion import make_accessible
 from peer.platform.files import (
@@ -83,6 +83,25 @@ class OpenDirectory(NamedTuple):
                 return file.read(status.st_size)
         finally:
             os.close(descriptor)
+
+    def open_file(self, name: str) -> IO[bytes]:
+        """Open a regular file for reading, without a buffer. It may have other names elsewhere."""
+        descriptor = os.open(
+            self._locate(name), os.O_RDONLY | SAFE_OPEN_FLAGS, dir_fd=self.descriptor
+        )
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            os.close(descriptor)
+            raise OSError(errno.EINVAL, "not a regular file", name)
+        return open(descriptor, "rb", buffering=0)
+
+    def create_file(self, name: str) -> IO[bytes]:
+        """Open a new private file for writing. No entry may have its name."""
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_BINARY
+        return open(os.open(self._locate(name), flags, 0o600, dir_fd=self.descriptor), "wb")
+
+    def create_link(self, name: str, target: str) -> None:
+        """Create a symbolic link. No entry may have its name."""
+        os.symlink(target, self._locate(name), dir_fd=self.descriptor)
 
     def write(self, name: str, content: bytes, mode: int) -> None:
         """Replace an entry, atomically and durably, by a file or a link with this `st_mode`."""
