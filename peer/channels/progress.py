@@ -62,6 +62,7 @@ class Progress(NamedTuple):
             or "" while the user chooses the field.
         batches: By the ID in the data of a button, the approvals that it decides together, each as
             `identify_approval` and `hash_corrections`.
+        restored_at: The time of the latest restore before which all events were passed over, or 0.
     """
 
     cursor: str = ""
@@ -75,6 +76,7 @@ class Progress(NamedTuple):
     corrections: Mapping[str, Mapping[str, str]] = {}
     prompts: Mapping[str, str] = {}
     batches: Mapping[str, Sequence[str]] = {}
+    restored_at: int = 0
 
 
 class Chat:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 
 FORMER_HOME = "former"  # In a home: the home of a local network that an invitation has replaced.
+STAGING = "staging"  # In a home: the files of a backup or a restore that is under way.
 # Globs relative to a home, for the agent programs' own rules. A program may apply these to its
 # shell too, so they omit the files that `peer` needs there in order to show messages and tasks.
 SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**", "environment.json")
@@ -21,7 +22,7 @@ HOME_ENTRIES = frozenset(
     (
         *("peers", "stewards", "connections", "plugins", "git", "nats", FORMER_HOME, "linger"),
         *("environment.json", "schedule.log", "service.lock", "service.status"),
-        *("setup.json", "setup.lock"),
+        *("setup.json", "setup.lock", STAGING),
     )
 )
 # In a peer's directory, a task's agent also uses these.

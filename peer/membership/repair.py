@@ -131,6 +131,22 @@ def repair_remote(peer: LocalPeer) -> bool:
     if not is_git_url(peer.identity.share):
         raise UsageError(f"{peer.identity.share} is not a git remote", "remove --remote")
     is_restored = restore_ref(open_mirror(peer.identity.share, peer.home_root))
+    return refill_shared_folder(peer, is_restored=is_restored)
+
+
+def refill_shared_folder(peer: LocalPeer, *, is_restored: bool = False) -> bool:
+    """Write the marker, the folders and the steward documents that a shared folder lacks.
+
+    Args:
+        peer: The local peer.
+        is_restored: Whether a git remote's ref was just restored, so that it may be overwritten.
+
+    Returns:
+        Whether a git remote had to be restored.
+
+    Raises:
+        ShareError: The shared folder is unavailable or holds another network.
+    """
     with get_batching(peer.share).batch():
         _restore_marker(peer, may_replace_network=is_restored)
         steward_documents.restore_folders(peer.share, (*steward_documents.FOLDERS, layout.PEERS))

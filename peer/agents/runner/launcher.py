@@ -313,6 +313,8 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
         peer: The agent.
         ticker_module: The module through which they tick; see `peer.agents.runner.ticker`.
     """
+    if peer.home.state.has(state_keys.PAUSE_REASON):  # A tick that was busy has not checked this.
+        return
     start_checks(peer, ticker_module)
     _started[:] = [process for process in _started if process.poll() is None]
     _start_sender(peer, ticker_module)

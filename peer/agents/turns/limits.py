@@ -195,6 +195,8 @@ def find_obstacle(peer: LocalPeer) -> str:
 
 def _describe_pause(peer: LocalPeer) -> str:
     state = peer.home.state
+    if state.get(state_keys.PAUSE_REASON) == state_keys.RESTORE_PAUSE:
+        return "it was restored from a backup; once the old machine is off, run `peer restore`"
     if machine := state.get(state_keys.HANDOVER_TO):
         return (
             f"it is moving to {machine}; finish that there with `peer agent move {peer.name} DIR`, "

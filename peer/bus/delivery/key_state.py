@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 
 from peer.home import keys
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
+from peer.home.storage import Home, state_keys
 from peer.home.storage.paths import get_home_root, read_identity, save_identity
 from peer.platform.shell import quote_argument
 from peer.trust.governance.authorization import get_authorization
@@ -157,7 +157,8 @@ def _switch_signer(peer: LocalPeer, signer: Signer) -> None:
 NOT_A_DOCUMENT_ERRORS = (MissingError, ShareDeniedError, *INVALID_FILE_ERRORS)
 MAX_SUSPECT_PAGES = 64
 PageFetcher = Callable[[PageName], bytes]
-CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer member repair`"
+_RESTORE_FIX = "once the old machine is off, run `peer restore`"
+_CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer member repair`"
 
 
 def require_not_paused(peer: LocalPeer) -> None:
@@ -174,7 +175,34 @@ def require_not_paused(peer: LocalPeer) -> None:
             f"{quote_argument(peer.identity.share)} --name {peer.name}`"
         )
     if (reason := state.get(state_keys.PAUSE_REASON)) is not None:
-        raise HumanNeededError(f"{reason}; {CLONE_FIX}")
+        raise HumanNeededError(f"{reason}; {get_pause_fix(reason)}")
+
+
+def get_pause_fix(reason: str) -> str:
+    """Return the remedy for a value of `PAUSE_REASON`."""
+    return _RESTORE_FIX if reason == state_keys.RESTORE_PAUSE else _CLONE_FIX
+
+
+def is_restored(home: Home) -> bool:
+    """Return whether a peer waits for its owner to confirm a restore (BACKUP-7)."""
+    return home.state.get(state_keys.PAUSE_REASON) == state_keys.RESTORE_PAUSE
+
+
+def pause_for_restore(home: Home, now_ms: int) -> None:
+    """Stop a peer that was restored from a backup, until `end_restore_pause`."""
+    with home.transaction():
+        home.state.put(state_keys.PAUSE_REASON, state_keys.RESTORE_PAUSE)
+        home.problems.open_or_update(
+            "paused", "critical", state_keys.RESTORE_PAUSE, _RESTORE_FIX, now_ms
+        )
+
+
+def end_restore_pause(home: Home, now_ms: int) -> None:
+    """Let a restored peer act again. It must have been repaired."""
+    with home.transaction():
+        home.state.delete(state_keys.PAUSE_REASON)
+        home.state.put(state_keys.RESTORED_AT, now_ms)
+        home.problems.resolve("paused", now_ms)
 
 
 def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
@@ -309,7 +337,7 @@ def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
     )
     with peer.home.transaction():
         peer.home.state.put(state_keys.PAUSE_REASON, reason)
-        peer.home.problems.open("paused", "critical", reason, CLONE_FIX, peer.clock.wall_ms())
+        peer.home.problems.open("paused", "critical", reason, _CLONE_FIX, peer.clock.wall_ms())
     require_not_paused(peer)
 
 

@@ -138,9 +138,10 @@ def start_new_epoch(
                 }
             )
             home.problems.resolve_all("rekey", clock.wall_ms())
-        for stale_key in (state_keys.PAUSE_REASON, state_keys.HEARTBEAT):
-            home.state.delete(stale_key)
-        home.problems.resolve("paused", clock.wall_ms())
+        home.state.delete(state_keys.HEARTBEAT)
+        if home.state.get(state_keys.PAUSE_REASON) != state_keys.RESTORE_PAUSE:
+            home.state.delete(state_keys.PAUSE_REASON)
+            home.problems.resolve("paused", clock.wall_ms())
         home.problems.resolve_all("invalid_receipt", clock.wall_ms())
         home.problems.resolve_all("refused_page", clock.wall_ms())
     return epoch, requeued

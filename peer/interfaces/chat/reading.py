@@ -25,6 +25,7 @@ from peer.channels.wire import BotAccount, Service
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.state_keys import RESTORED_AT
 from peer.interfaces.chat.buttons import handle_press
 from peer.interfaces.chat.commands import handle_message
 from peer.interfaces.chat.drafts import send_draft
@@ -89,6 +90,8 @@ def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], Non
 
 def _run_round(chat: Chat) -> None:
     """Do all that is due. Raise `SendError` if the events cannot be fetched."""
+    if not _skip_events_before_restore(chat):
+        return
     for _ in range(_MAX_PAGES):  # Anyone can write to a bot, and the next round may be a tick away.
         if not _handle_page(chat):
             break
@@ -130,6 +133,24 @@ def _try_replies(chat: Chat) -> None:
         failure = error
     if not chat.person:  # The channel of a person's notifications reports that it is unreachable.
         _report_state(chat.peer, chat.bot.account, failure)
+
+
+def _skip_events_before_restore(chat: Chat) -> bool:
+    """Pass over the events that the old machine may have handled, and return whether that is done.
+
+    A restored cursor is old, so they would become new requests, which are not in doubt (BACKUP-8).
+    """
+    restored_at = chat.peer.home.state.get(RESTORED_AT)
+    if restored_at <= max(chat.bot.account.paired_at, chat.load().restored_at):
+        return True
+    for _ in range(_MAX_PAGES):
+        if events := chat.bot.receive(chat.load().cursor):
+            chat.save(cursor=events[-1].cursor)
+        if len(events) < _LONG_PAGE_EVENTS:
+            notice = "Restored from a backup. Send any message again that is still unanswered."
+            chat.save(format_reply(notice), restored_at=restored_at, drafts=[])
+            return True
+    return False
 
 
 def _receive_events(chat: Chat) -> list[Event]:

@@ -61,6 +61,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "status": "Show a peer's health and pending work on one screen",
         "web": "Open the dashboard in a browser",
         "doctor": "Check the folder, keys, database and clock; suggest fixes",
+        "backup": "Save all to one file; `peer restore` brings it back",
         "run": "Sync as soon as messages arrive; `peer tick` syncs once",
     },
     "Governance": {
@@ -108,7 +109,7 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 def list_hidden_commands() -> list[str]:
     """Return the commands that `peer help --all` has no line for. Programs start most."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    names += ["help", "hook", "mcp", "resume", "tick", *_TURN_COMMANDS]
+    names += ["help", "hook", "mcp", "restore", "resume", "tick", *_TURN_COMMANDS]
     return sorted(set(names) - _get_summaries().keys())
 
 
@@ -169,7 +170,7 @@ class RootGroup(click.Group):
         """Return an error that suggests the names of the commands that may be meant."""
         from difflib import get_close_matches
 
-        names = [*_get_summaries(), "resume", "tick"]
+        names = [*_get_summaries(), "restore", "resume", "tick"]
         # Searching the subcommands imports all of them, which an obvious typo does not justify.
         if not get_close_matches(name, names, cutoff=0.75):
             nouns = [noun for noun in names if name in self._list_subcommands(ctx, noun)]

@@ -15,7 +15,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from itertools import chain
 
-from peer.bus.delivery.key_state import CLONE_FIX
+from peer.bus.delivery.key_state import get_pause_fix
 from peer.bus.delivery.read_heartbeats import OTHER_VERSION
 from peer.engines.environment import build_rehearsal_environment
 from peer.home import keys, lock
@@ -239,7 +239,7 @@ def _check_paused(identity: Identity, home: Home) -> Findings:
         yield make_finding(f"{identity.name}: joining", str(problem.text), problem.remedy)
     reason = home.state.get(state_keys.PAUSE_REASON)
     if reason is not None:
-        yield finding_critical(f"{identity.name}: paused", reason, CLONE_FIX)
+        yield finding_critical(f"{identity.name}: paused", reason, get_pause_fix(reason))
 
 
 def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:

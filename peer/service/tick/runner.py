@@ -16,6 +16,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
+from peer.bus.delivery.key_state import is_restored
 from peer.bus.health.log import PeerLog
 from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home import lock
@@ -86,6 +87,8 @@ def _run_linked_tick(peer: LocalPeer) -> TickReport:
 def _start_background_work(tick: Tick) -> None:
     """Start the processes that the tick's results need. They do not need the shared folder."""
     with suppress(HomeError):
+        if is_restored(tick.peer.home):  # The old machine may still be reading the chat.
+            return
         tick.run_jobs(CHANNEL_JOBS)
         tick.run_stage("ended")
         if tick.peer.is_resident or expects_joiners(tick.peer):

@@ -29,7 +29,7 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 def command(invocation: Invocation, remote: bool) -> None:
     """Recover a peer after its home was damaged, lost or restored from a backup.
 
-    Always run this after restoring a backup, because a peer cannot always detect that. Unconfirmed
+    Run this if another program has restored a home, which a peer cannot always detect. Unconfirmed
     messages are sent again, items that other peers still have are received again, and nothing is
     processed twice. A damaged database is kept, and its readable rows are recovered.
 

@@ -1,0 +1,119 @@
+"""Directories are archived faithfully while an agent changes them."""
+
+from __future__ import annotations
+
+import io
+import os
+import sqlite3
+import subprocess
+import sys
+import tarfile
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.platform import sqlite_files
+from peer.service.backup.trees import END_OF_ARCHIVE, Omissions, TreePacker, unpack_member
+
+pytestmark = pytest.mark.posix
+# It tries to move money between two distant pages, and to merge the log into the database.
+TRANSFER = """
+import contextlib, sqlite3, sys
+database = sqlite3.connect(sys.argv[1], timeout=0, isolation_level=None)
+with contextlib.suppress(sqlite3.OperationalError):
+    database.execute("UPDATE account SET euros = euros + (id = 1) - (id = 2)")
+    database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+"""
+# It stays connected, so that the log keeps the rows.
+OWNER = """
+import sqlite3, sys
+database = sqlite3.connect(sys.argv[1], isolation_level=None)
+database.execute(f"PRAGMA journal_mode = {sys.argv[2]}")
+database.execute("CREATE TABLE account (id, euros, padding)")
+database.execute("INSERT INTO account VALUES (1, 0, zeroblob(3000)), (2, 0, zeroblob(3000))")
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Path:
+    for name in ("source", "copy"):
+        (tmp_path / name).mkdir()
+    return tmp_path / "source"
+
+
+def copy_tree(
+    source: Path, on_chunk: Callable[[], object] = lambda: None
+) -> tuple[Path, Omissions]:
+    omissions, data, copy = Omissions(), bytearray(), source.with_name("copy")
+    for chunk in TreePacker(str(source), "x", str(source.parent), omissions).pack():
+        data += chunk
+        on_chunk()
+    with tarfile.open(fileobj=io.BytesIO(data + END_OF_ARCHIVE)) as archive:
+        for member in archive:
+            unpack_member(archive, member, str(copy), member.name.removeprefix("x/"))
+    return copy, omissions
+
+
+def test_links_are_kept_and_never_followed(source: Path) -> None:
+    """BACKUP-4."""
+    key = source.with_name("key")
+    key.write_text("private")
+    (source / "link").symlink_to(key)
+    (source / "loop").symlink_to(".")
+    (source / "outside").hardlink_to(key)
+    (source / "empty").mkdir()
+    (source / "run").write_text("script")
+    (source / "run").chmod(0o750)
+    (source / "twin").hardlink_to(source / "run")
+    os.mkfifo(source / "pipe")
+    copy, omissions = copy_tree(source)
+    assert sorted(os.listdir(copy)) == ["empty", "link", "loop", "run", "twin"]
+    assert ((copy / "link").readlink(), (copy / "twin").read_text()) == (key, "script")
+    assert (copy / "run").stat().st_mode == (source / "run").stat().st_mode
+    assert (len(list(omissions.describe())), omissions.has_failures) == (2, False)
+
+
+@pytest.mark.parametrize("new_size_bytes", [0, 3 << 20])
+def test_files_that_change_meanwhile_are_reported(source: Path, new_size_bytes: int) -> None:
+    """BACKUP-4."""
+    (source / "a").write_bytes(bytes(2 << 20))
+    for name in "bcd":
+        (source / name).write_text(name)
+
+    def change() -> None:
+        if (source / "b").exists():
+            os.truncate(source / "a", new_size_bytes)
+            (source / "b").unlink()
+            (source / "c").rename(source / "e")
+
+    copy, omissions = copy_tree(source, change)
+    assert sorted(os.listdir(copy)) == ["a", "d", "e"]
+    assert len(list(omissions.describe())) == 2
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("mode", ["WAL", "DELETE"])
+def test_database_is_consistent_although_it_is_written_during_each_copy(
+    source: Path, monkeypatch: pytest.MonkeyPatch, mode: str
+) -> None:
+    """BACKUP-3."""
+    path, copy_file = source / "books.db", sqlite_files._copy
+
+    def write_and_copy(*arguments: Any) -> Any:
+        subprocess.run([sys.executable, "-c", TRANSFER, path], check=True)
+        return copy_file(*arguments)
+
+    monkeypatch.setattr(sqlite_files, "_copy", write_and_copy)
+    command: list[Any] = [sys.executable, "-c", OWNER, path, mode]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
+        assert owner.stdout is not None
+        owner.stdout.readline()
+        copy, omissions = copy_tree(source)
+    assert not list(omissions.describe())
+    with closing(sqlite3.connect(copy / "books.db")) as database:
+        assert database.execute("SELECT count(*), sum(euros) FROM account").fetchone() == (2, 0)
