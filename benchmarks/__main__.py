@@ -22,6 +22,7 @@ BENCHMARKS = (
     "delivery",
     "backlog",
     "attachments",
+    "backup",
     "git_remote",
     "recall",
     "simulated_agents",
