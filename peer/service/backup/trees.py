@@ -261,6 +261,5 @@ def unpack_member(archive: tarfile.TarFile, member: tarfile.TarInfo, root: str, 
                 file.flush()
                 set_file_mode(file.fileno(), member.mode & 0o777)
                 with suppress(OverflowError, ValueError):  # An agent can set any time.
-                    target = file.fileno() if os.utime in os.supports_fd else f"{root}/{path}"
-                    os.utime(target, (member.mtime, member.mtime))
+                    os.utime(os.path.join(root, path), (member.mtime, member.mtime))
                 sync_file(file.fileno())

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import io
 import os
-import sqlite3
 import subprocess
 import sys
 import tarfile
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -17,26 +15,10 @@ import pytest
 
 from peer.platform import sqlite_files
 from peer.service.backup.trees import END_OF_ARCHIVE, Omissions, TreePacker, unpack_member
+from tests.support.homes.ledger import OWNER, TRANSFER, sum_accounts
+from tests.support.processes import ChildProcess
 
 pytestmark = pytest.mark.posix
-# It tries to move money between two distant pages, and to merge the log into the database.
-TRANSFER = """
-import contextlib, sqlite3, sys
-database = sqlite3.connect(sys.argv[1], timeout=0, isolation_level=None)
-with contextlib.suppress(sqlite3.OperationalError):
-    database.execute("UPDATE account SET euros = euros + (id = 1) - (id = 2)")
-    database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-"""
-# It stays connected, so that the log keeps the rows.
-OWNER = """
-import sqlite3, sys
-database = sqlite3.connect(sys.argv[1], isolation_level=None)
-database.execute(f"PRAGMA journal_mode = {sys.argv[2]}")
-database.execute("CREATE TABLE account (id, euros, padding)")
-database.execute("INSERT INTO account VALUES (1, 0, zeroblob(3000)), (2, 0, zeroblob(3000))")
-print(flush=True)
-sys.stdin.read()
-"""
 
 
 @pytest.fixture
@@ -110,10 +92,9 @@ def test_database_is_consistent_although_it_is_written_during_each_copy(
 
     monkeypatch.setattr(sqlite_files, "_copy", write_and_copy)
     command: list[Any] = [sys.executable, "-c", OWNER, path, mode]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
+    with ChildProcess(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
         assert owner.stdout is not None
         owner.stdout.readline()
         copy, omissions = copy_tree(source)
     assert not list(omissions.describe())
-    with closing(sqlite3.connect(copy / "books.db")) as database:
-        assert database.execute("SELECT count(*), sum(euros) FROM account").fetchone() == (2, 0)
+    assert sum_accounts(copy / "books.db") == (2, 0)
