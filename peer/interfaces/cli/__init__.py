@@ -48,13 +48,11 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "knowledge": "Share, search and evaluate insights",
     },
     "Setup": {
-        "setup": "Set up this machine: network, agents and service",
-        "uninstall": "Reverse the setup, and keep your data",
-        "init": "Create a network in a folder, with an inbox for you",
-        "join": "Add a peer on this machine and ask to be admitted",
+        "setup": "Set up this machine; `peer uninstall` reverses that",
+        "init": "Create a network in a folder; `peer join` enters one",
         "member": "List, invite and remove members",
         "network": "Create, move or show a network; link clusters",
-        "channel": "Connect a Telegram or Discord bot",
+        "channel": "Connect a Telegram or Discord bot; invite colleagues",
         "config": "Show and change the settings and the schedule of a peer",
     },
     "Operation": {
@@ -76,6 +74,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "simulate": "Run your Python agents on a simulated clock",
     },
 }
+_PAIRED_COMMANDS = ("join", "restore", "resume", "tick", "uninstall")  # In their partner's line.
 _TURN_COMMANDS = {
     "call": "In an agent's turn, call one of its connections",
     "routine": "In an agent's turn, set its own reminders and routines",
@@ -109,7 +108,7 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 def list_hidden_commands() -> list[str]:
     """Return the commands that `peer help --all` has no line for. Programs start most."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    names += ["help", "hook", "mcp", "restore", "resume", "tick", *_TURN_COMMANDS]
+    names += ["help", "hook", "mcp", *_PAIRED_COMMANDS, *_TURN_COMMANDS]
     return sorted(set(names) - _get_summaries().keys())
 
 
@@ -170,7 +169,7 @@ class RootGroup(click.Group):
         """Return an error that suggests the names of the commands that may be meant."""
         from difflib import get_close_matches
 
-        names = [*_get_summaries(), "restore", "resume", "tick"]
+        names = [*_get_summaries(), *_PAIRED_COMMANDS]
         # Searching the subcommands imports all of them, which an obvious typo does not justify.
         if not get_close_matches(name, names, cutoff=0.75):
             nouns = [noun for noun in names if name in self._list_subcommands(ctx, noun)]

@@ -31,6 +31,7 @@ from peer.service.scheduling.install import install_schedule
 from peer.service.scheduling.service import start_service
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.verify_documents import verify_network_marker
+from peer.trust.people import list_joined
 from soma_protocol.errors import ShareError, SomaError, UsageError
 from soma_protocol.records import record, replace
 
@@ -101,6 +102,10 @@ def review_restore(home: str) -> Review:
                 )
             members = ", ".join(sorted(get_authorization(host).active_members))
             changes.append(f"run {host.name} in {share}, whose members were {members}")
+            changes += [
+                f"let {person.name} use the chat as user {person.user} on {person.service}"
+                for person in list_joined(host)
+            ]
             if list_agent_folders(folder) and list_other_machines(host):
                 warnings.append(
                     "the agents' copies on your other machines go back to this backup too; if "
