@@ -13,8 +13,6 @@ import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 
-import psutil
-
 from peer.platform.files import SAFE_OPEN_FLAGS
 from peer.platform.processes import list_open_files, list_pids
 from peer.platform.untrusted_trees import OpenDirectory
@@ -25,6 +23,8 @@ def find_program_using(paths: Collection[str]) -> tuple[str, str] | None:
 
     A working directory counts. On Linux, so does a file that was deleted while it was open.
     """
+    import psutil
+
     for pid in list_pids() if paths else ():
         for path in _list_used_paths(pid):
             if path in paths:
@@ -34,6 +34,8 @@ def find_program_using(paths: Collection[str]) -> tuple[str, str] | None:
 
 
 def _list_used_paths(pid: int) -> Iterator[str]:
+    import psutil
+
     with suppress(psutil.Error, OSError):
         yield psutil.Process(pid).cwd()
     if sys.platform == "linux":

@@ -24,6 +24,7 @@ SQL = re.compile(r"\b(?:SELECT .+ FROM|UPDATE \w+ SET|DELETE FROM|INSERT (?:OR \
 EXEMPT = (
     "support/homes/",
     "support/servers/postgres.py",  # Its SQL is for PostgreSQL, not for a home.
+    "agents/snapshots/test_files_in_use.py",  # Its SQL is for a database of an agent's own.
     "simulation/bugs/",
     "simulation/simulator/",
     "coding/code/simulation/checkers/",

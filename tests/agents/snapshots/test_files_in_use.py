@@ -17,6 +17,7 @@ from peer.agents.snapshots import capture, in_use, scan, undo
 from peer.platform import open_files
 from peer.platform.untrusted_trees import OpenDirectory
 from soma_protocol.errors import SomaError
+from tests.support.processes import ChildProcess
 from tests.support.undoing import Clerk, Killed, clerk
 
 __all__ = ["clerk"]
@@ -28,19 +29,18 @@ only_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc and
 
 
 @contextmanager
-def run_shop(path: Path, script: str = "") -> Iterator[subprocess.Popen[str]]:
+def run_shop(path: Path, script: str = "") -> Iterator[ChildProcess]:
     """Keep a database open in another process, after running a script."""
     code = (
         "import sqlite3, sys; db = sqlite3.connect(sys.argv[1], isolation_level=None);"
         "db.executescript(sys.argv[2]); print(flush=True); sys.stdin.read(); db.close()"
     )
     command = [sys.executable, "-S", "-c", code, str(path), script]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as shop:
+    with ChildProcess(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as shop:
         assert shop.stdout is not None
         assert shop.stdout.readline()
         yield shop
+        shop.communicate()
 
 
 def build_schema(mode: str) -> str:
@@ -58,6 +58,7 @@ def execute(path: Path, script: str) -> None:
 def crash(path: Path, script: str) -> None:
     with run_shop(path, script) as shop:
         shop.kill()
+        shop.wait()
 
 
 def sum_prices(path: Path) -> int:
