@@ -143,12 +143,14 @@ def _skip_events_before_restore(chat: Chat) -> bool:
     restored_at = chat.peer.home.state.get(RESTORED_AT)
     if restored_at <= max(chat.bot.account.paired_at, chat.load().restored_at):
         return True
+    people = _open_people(chat).values()
     for _ in range(_MAX_PAGES):
         if events := chat.bot.receive(chat.load().cursor):
             chat.save(cursor=events[-1].cursor)
         if len(events) < _LONG_PAGE_EVENTS:
             notice = "Restored from a backup. Send any message again that is still unanswered."
-            chat.save(format_reply(notice), restored_at=restored_at, drafts=[])
+            for each in (*people, chat):
+                each.save(format_reply(notice), restored_at=restored_at, drafts=[])
             return True
     return False
 
