@@ -16,8 +16,10 @@ from soma_protocol import canonical, wire
 from soma_protocol.cache import memoized
 from soma_protocol.errors import HomeError
 from soma_protocol.governance.documents import (
+    REVOCATION,
     ROSTER,
     Member,
+    Revocation,
     Roster,
     Ticket,
 )
@@ -217,6 +219,19 @@ def _load_roster(home: Home, trust: Trust, cluster: str) -> Roster | None:
         return None
     roster = trust.resolve_location(apply_admissions(roster, load_admissions(home, roster), trust))
     return apply_revocations(trust, roster) if trust.revoked else roster
+
+
+def find_kept_until(home: Home, network: str, key: str, address: str) -> int:
+    """Return the earliest `Revocation.kept_until` of a member's key, or 0 if nothing is kept."""
+
+    def parse() -> list[Revocation]:
+        stored = home.documents.list_by_type(REVOCATION)
+        return [parse_stored_body(Revocation, document.data) for document in stored]
+
+    if not load_effective_documents(home, network).trust.is_revoked(key, address):
+        return 0
+    revocations = home.documents.get_derived("revocations", parse)
+    return min((body.kept_until or 0 for body in revocations if body.key == key), default=0)
 
 
 def apply_revocations(trust: Trust, roster: Roster) -> Roster:

@@ -10,13 +10,35 @@ from peer.trust.governance.squads import (
     list_common_squads,
     list_squads_of,
 )
-from peer.trust.policy import list_own_machines
+from peer.trust.policy import build_classifier, list_own_machines
 from soma_protocol.governance.documents import STEWARD_ROLE
 
 
 def is_own_machine(peer: LocalPeer, address: str) -> bool:
     """Return whether an address is the local peer's, or that of another machine of its user."""
     return address == peer.address or peer.short_name(address) in list_own_machines(peer)
+
+
+def list_inbox_machines(peer: LocalPeer) -> list[str]:
+    """Return the sorted names of the local machine and of those that share its inbox."""
+    others = [member.name for member in build_classifier(peer).list_copy_holders()]
+    return sorted([get_authorization(peer).get_host(peer.name) or peer.name, *others])
+
+
+def is_users_machine(peer: LocalPeer, address: str) -> bool:
+    """Return whether an address is in `list_inbox_machines`, or a revoked machine of that user."""
+    name, roster = peer.short_name(address), get_authorization(peer).roster
+    member = roster.get_member(name) if roster else None
+    if roster is None or member is None or member.host:
+        return False
+    machines = list_inbox_machines(peer)
+    return name in machines or (not member.active and roster.have_same_user(name, machines[0]))
+
+
+def is_mirrored_recipient(peer: LocalPeer, address: str) -> bool:
+    """Return whether an agent's mail to an address is also in the inbox of the agent's host."""
+    host = get_authorization(peer).get_host(peer.name)
+    return bool(host) and peer.short_name(address) != host and is_users_machine(peer, address)
 
 
 def is_steward(peer: LocalPeer, address: str) -> bool:

@@ -41,6 +41,7 @@ from peer.home.agent_facts import (
     list_named_people,
     list_rights,
 )
+from peer.home.effective_documents import find_kept_until
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import INTERNAL
@@ -56,7 +57,7 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:
-    from peer.home.storage.mail.messages import StoredMessage
+    from peer.home.storage.mail.messages import Signer, StoredMessage
     from peer.home.storage.nodes import KnowledgeNode
     from peer.trust.senders import SenderFilter
 
@@ -272,10 +273,12 @@ class Classifier:
             return Party.PERSON
         return party
 
-    def classify_sender(self, message: ReceivedMessage) -> Party:
+    def classify_sender(self, message: ReceivedMessage, action: Action) -> Party:
         """Return the party of a message's signer, or of the invited person for whom it signed."""
         signer = ("", CURRENT_KEY) if message.state == INTERNAL else (message.author, message.key)
         party = self.classify(*signer)
+        if party in OUTSIDERS and action is Action.SHOW_TEXT:
+            party = self.classify_received(message.id)
         if not message.from_person:
             return party
         is_named = party in OWNERS and message.from_person in self._people
@@ -303,19 +306,55 @@ class Classifier:
     def is_from_audience(self, message: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply's author may answer a message (HOSTED-17).
 
-        An agent's owner, in person, can do so from any of their machines. So can an invited person,
-        and only they can answer a message that is meant for them.
+        A user, in person, can do so from any of their machines. So can an invited person, and only
+        they can answer a message that is meant for them.
         """
         if message.to_person or reply.from_person:
-            is_named = self.classify_sender(reply) is Party.PERSON
+            is_named = self.classify_sender(reply, Action.WAKE) is Party.PERSON
             return is_named and message.to_person == reply.from_person
-        return message.is_addressed_to(reply.author) or (
-            self.is_agent(self._name)
-            and bool(message.is_local)
-            and not (reply.is_local or reply.auto or reply.agent)
-            and self.classify(message.audience) in OWNERS
-            and self.classify(reply.author, reply.key) in OWNERS
+        if message.is_addressed_to(reply.author):
+            return True
+        if not (self.roster and message.is_local) or reply.is_local or reply.auto or reply.agent:
+            return False
+        party = self.classify(reply.author, reply.key)
+        if self.is_agent(self._name) and party in OWNERS and self.is_owner(message.audience):
+            return True
+        names = [
+            each.removesuffix(f"@{self._cluster}") for each in (message.audience, reply.author)
+        ]
+        is_machine = not any(map(self.is_agent, names))
+        return is_machine and party not in OUTSIDERS and self.roster.have_same_user(*names)
+
+    def is_kept(self, signer: Signer) -> bool:
+        """Return whether the revocation of a user's own peer has spared some content (INBOX-5)."""
+        member, local_machine = self._find_member(signer.signer), self._local_machine
+        if not (self.roster and member and local_machine) or signer.signer in self._muted:
+            return False
+        # The guards between agents apply only to a present teammate.
+        if member.host and self._is_agent_home and not member.active:
+            return False
+        hosts = [each.host or member.host for each in member.keys if each.key == signer.key]
+        kept_until = find_kept_until(self._home, self.roster.network, signer.key, signer.signer)
+        return (
+            bool(hosts)
+            and self.roster.have_same_user(local_machine.name, hosts[0] or member.name)
+            and signer.received_at < kept_until
         )
+
+    def classify_received(self, item_id: str) -> Party:
+        """Return the party of a stored item for reading it, which a revocation may have kept.
+
+        Each machine that has passed it on must be the user's own (INBOX-4).
+        """
+
+        def classify_signer(signer: Signer) -> Party:
+            party = self.classify(signer.signer, signer.key)
+            if party in OUTSIDERS and self.is_kept(signer):
+                return Party.OWN_AGENT if self.is_agent(signer.signer) else Party.OWN_MACHINE
+            return party
+
+        parties = [*map(classify_signer, self._home.messages.list_signers(item_id))]
+        return parties[0] if parties and {*parties[1:]} <= {*OWNERS} else Party.UNKNOWN
 
     def list_own_machines(self) -> list[str]:
         """Return the short names of the other machines that the roster gives to the local user."""
@@ -380,7 +419,10 @@ class Classifier:
         if item_id and (member := self._find_member(authors[0])):
             key = self._home.nodes.get_signing_keys([item_id]).get(item_id)
             if not self.is_valid_signer(f"{member.name}@{self._cluster}", key):
-                parties.append(Party.UNKNOWN)
+                if action is Action.SHOW_TEXT:
+                    parties[0] = self.classify_received(item_id)
+                else:
+                    parties.append(Party.UNKNOWN)
         if item_id and action in _GUARDED_ACTIONS and not self.accepts(*authors, item_id=item_id):
             return False
         return is_allowed(action, parties)
@@ -632,7 +674,7 @@ def find_allowed_ids(
 
     def list_parties(message: ReceivedMessage) -> list[Party]:
         askers = list_askers(peer, message.id) if message.kind == "question" else []
-        parties = [classifier.classify_sender(message), *map(classifier.classify, askers)]
+        parties = [classifier.classify_sender(message, action), *map(classifier.classify, askers)]
         if is_for_steward_only(peer, message.author, message.audience, message.kind):
             parties.append(Party.GUEST)
         return parties

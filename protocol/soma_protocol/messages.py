@@ -369,6 +369,37 @@ class Copies:
 
 
 @record(kw_only=True)
+class Hop:
+    """One step of a message's way: the next machine got it from `signer` at `received_at`."""
+
+    signer: AddressText
+    key: Key
+    received_at: Millis
+
+
+@record(kw_only=True)
+class InboxUpdate:
+    """The body that brings a message or marks to another machine of the same user.
+
+    Attributes:
+        message: An item that was sent to the user's machine `to`.
+        is_attached: Whether that item is instead the only attachment, because of its size.
+        hops: The way on which the item has reached this update's author, starting with the item's
+            author. It is empty if both are the same.
+        read: The ids of messages that the user has read.
+        answered: The ids of questions that the user has answered.
+    """
+
+    kind: ClassVar[str] = "inbox"
+    message: dict[str, Any] | None = None
+    is_attached: bool = False
+    to: AddressText | None = None
+    hops: Annotated[tuple[Hop, ...], AtMost(limits.inbox_hops_max)] = ()
+    read: Annotated[tuple[ItemId, ...], AtMost(limits.inbox_marks_max)] = ()
+    answered: Annotated[tuple[ItemId, ...], AtMost(limits.inbox_marks_max)] = ()
+
+
+@record(kw_only=True)
 class Sharing:
     """The body of a user's decision on whether a squad reads the lessons of a repository.
 
@@ -599,6 +630,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         StewardApproval,
         Relay,
         Copies,
+        InboxUpdate,
         Sharing,
         PendingApprovals,
         UserDecision,

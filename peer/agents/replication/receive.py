@@ -7,7 +7,7 @@ Once a day each is read again, which restores a lost acknowledgement.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 
 from peer.agents.replication.channel import Channel
 from peer.agents.replication.copies import (
@@ -27,10 +27,9 @@ from peer.agents.replication.machines import (
 from peer.agents.replication.send import forward_copies
 from peer.agents.replication.updates import apply_update, read_description
 from peer.home import keys, lock
-from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
-from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.agent_facts import is_agent_home, list_agent_folders
+from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.paths import list_identities
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.copies import CopyManifest
@@ -79,16 +78,6 @@ def refresh_copies(host: LocalPeer) -> None:
         with suppress(SomaError), get_batching(host.share).snapshot(allow_cached=True):
             host.call_with_timeout(lambda: host.raw_share.list_names("", 1))
             receive_copies(host, may_write=False)
-
-
-def refresh_home_copies(home: str) -> None:
-    """Call `refresh_copies` for each machine's peer in a `PEER_HOME`."""
-    for folder, identity in list_identities(home, "peers", errors=[]):
-        if find_host_folder(folder) is None:
-            with suppress(SomaError):
-                host = open_peer(folder, identity, defer_key=True)
-                with closing(host.home):
-                    refresh_copies(host)
 
 
 def delete_used_copies(host: LocalPeer) -> None:

@@ -24,6 +24,7 @@ from soma_protocol.records import field_names, record
 
 if TYPE_CHECKING:
     from peer.home.storage.paths import Identity
+    from peer.trust.policy import Classifier
 
 POLL_TIMEOUT_S = 2.0
 ALL = "all"
@@ -230,12 +231,15 @@ class Mailbox:
     def _is_from_audience(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         if stored.is_addressed_to(reply.author):
             return True
+        return self._build_classifier().is_from_audience(stored, reply)
+
+    def _build_classifier(self) -> Classifier:
         from peer.home.effective_documents import load_effective_roster
         from peer.trust.policy import Classifier
 
         roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)
         address = to_full_address(self.identity.name, self.identity.cluster)
-        return Classifier(self.home, address, roster).is_from_audience(stored, reply)
+        return Classifier(self.home, address, roster)
 
     def _is_internal_reply(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""
@@ -276,7 +280,7 @@ class Mailbox:
         understood = bool(stored.understood)
         kind = value["kind"]
         body = _select_known_fields(kind, value.get("body")) if understood else {}
-        key_trust = self.get_key_trust(stored.author, stored.key)
+        key_trust = self._get_message_trust(stored)
         trust = "own" if stored.is_local or stored.is_internal else key_trust
         is_by_user = not (
             stored.auto or any(map(value.get, ("agent", "from_session", "from_person")))
@@ -396,6 +400,19 @@ class Mailbox:
 
         roster = load_effective_roster(self.home, self.identity.network, self.identity.cluster)
         return [] if roster is None else wire.dump(roster)["members"]
+
+    def _get_message_trust(self, stored: StoredMessage) -> str:
+        """Return the status of the author's key, unless a later signer's is worse (INBOX-4)."""
+        trust = self.get_key_trust(stored.author, stored.key)
+        if trust in _TRUSTED_KEY_STATES or stored.key is None:
+            return trust
+        states = []
+        for signer in self.home.messages.list_signers(stored.id):
+            state = self.get_key_trust(signer.signer, signer.key)
+            is_kept = state == "compromised" and self._build_classifier().is_kept(signer)
+            states.append("retired" if is_kept else state)
+        untrusted = (state for state in states if state not in _TRUSTED_KEY_STATES)
+        return next(untrusted, states[0] if states else trust)
 
     def get_key_trust(self, author: str, key: str | None) -> str:
         """Return the roster's status for a signing key, such as `admitted` or `retired`."""

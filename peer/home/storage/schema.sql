@@ -35,7 +35,8 @@ CREATE TABLE age_cutoff (
 --
 -- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
 -- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired. `is_deferred`: it
--- waits for a push that is made for another reason.
+-- waits for a push that is made for another reason. `hops`: as JSON, the earlier signers of a message
+-- that another machine of the user has passed on; its stream is then that machine's.
 CREATE TABLE item (
     row_id          INTEGER PRIMARY KEY,
     id              TEXT NOT NULL UNIQUE,
@@ -61,7 +62,8 @@ CREATE TABLE item (
     priority        INTEGER NOT NULL DEFAULT 2,
     is_deferred     INTEGER NOT NULL DEFAULT 0,
     expired_at      INTEGER,
-    cancelled_at    INTEGER
+    cancelled_at    INTEGER,
+    hops            BLOB
 );
 CREATE INDEX item_waiting ON item (audience, row_id) WHERE state = 'waiting';
 CREATE INDEX item_new ON item (stream_row_id, seq, position, priority) WHERE state = 'new';
@@ -114,6 +116,15 @@ CREATE TABLE assignment (
     epoch       TEXT NOT NULL
 );
 CREATE INDEX assignment_unsettled ON assignment (added_at) WHERE state NOT IN ('done', 'cancelled');
+
+-- The messages that the user has read here (`is_local`), or read or answered on another machine.
+CREATE TABLE inbox_mark (
+    row_id      INTEGER PRIMARY KEY,
+    item        TEXT NOT NULL,
+    is_answered INTEGER NOT NULL,
+    is_local    INTEGER NOT NULL,
+    UNIQUE (item, is_answered)
+);
 
 -- Items that their authors erased, by the hash that their pages list.
 CREATE TABLE erased_item (

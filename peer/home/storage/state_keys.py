@@ -156,6 +156,8 @@ BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
 
 # Owned by peer.bus.mail.
 RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
+INBOX_STAMP = TextKey("inbox_stamp")  # For sharing the inbox with the user's other machines.
+INBOX_CURSOR = KeyFamily(TextKey, "inbox_cursor")  # By machine: a stamp and three row ids.
 
 # Owned by peer.trust.governance.
 ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.

@@ -96,7 +96,7 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
     waiting = db.read_int(
         "SELECT count(*) FROM item WHERE state = 'waiting' AND audience <> 'all'"
-        " AND kind NOT IN ('relay', 'copies', 'approvals', 'handled', 'handover')",
+        " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')",
     )
     paged: dict[int, int] = dict(
         db.read(
@@ -106,13 +106,13 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
             " AND item.audience = outgoing_page.audience AND item.seq = outgoing_page.seq"
             " WHERE acknowledged_at IS NULL AND outgoing_page.audience <> 'all'"
             " AND item.state = 'paged'"
-            " AND item.kind NOT IN ('relay', 'copies', 'approvals', 'handled', 'handover')"
+            " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')"
             " GROUP BY 1"
         )
     )
     expired = db.read_int(
         "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired'"
-        " AND kind NOT IN ('relay', 'copies', 'approvals', 'handled', 'handover')",
+        " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')",
     )
     return {
         "queued": waiting + paged.get(0, 0),

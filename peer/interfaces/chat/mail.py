@@ -62,6 +62,8 @@ def list_mail(
         # Requests and escalations have action items.
         if message.is_local or message.kind in ("request", "escalation"):
             continue
+        if message.is_mirrored:  # Its author's or its recipient's machine reports it.
+            continue
         name = peer.short_name(message.author)
         machine = find_machine(peer, name)
         is_written_here = machine == peer.address and name != peer.name

@@ -8,7 +8,6 @@ from functools import partial
 from itertools import chain
 from typing import Annotated
 
-from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.home.agent_facts import find_host_folder
 from peer.home.caller import get_agent_name
@@ -63,14 +62,7 @@ def inbox(
 
 
 def _list_other_inboxes(peer: PeerHandle) -> Iterator[str]:
-    """Yield the other places of the user's mail: the first machine, and further networks."""
-    members = Mailbox(peer.home, peer.identity).list_members()
-    # The roles are read as text, because importing the roster's types would slow this command.
-    roles = {member["name"]: member.get("roles", ()) for member in members}
-    if any(role.startswith("agent/") for role in chain(*roles.values())):
-        for name in sorted(roles.keys() - {peer.name}):
-            if "owner" in roles[name] and f"squad/{name}" in roles.get(peer.name, ()):
-                yield f"Agents' reports go to {name}; run `peer inbox` there"
+    """Yield a line for each further network in which the user has unread mail."""
     for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
         if identity.share == peer.identity.share or identity.for_link:
             continue

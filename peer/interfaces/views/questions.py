@@ -63,8 +63,8 @@ def list_agent_messages(peer: LocalPeer) -> list[ActionItem]:
     messages = [
         message
         for message in peer.home.messages.list_unread_from(agents, _MAX_EXAMINED_MESSAGES)
-        # An agent's alert opens a problem, which has an item of its own.
-        if message.kind == "note" or (message.kind == "alert" and message.is_internal)
+        # An alert that has come in a page opens a problem, which has an item of its own.
+        if message.kind == "note" or (message.kind == "alert" and message.seq is None)
         if message.is_internal or (not message.auto and _is_from_trusted_turn(peer, message))
         if is_for_user(peer, message)
     ]

@@ -40,7 +40,15 @@ from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors, list_open_links
-from peer.trust.policy import Action, Verdict, allows, build_classifier, decide, list_writers
+from peer.trust.policy import (
+    OWN_PEERS,
+    Action,
+    Verdict,
+    allows,
+    build_classifier,
+    decide,
+    list_writers,
+)
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
@@ -71,7 +79,15 @@ def _has_credible_writers(scorer: ReputationScorer, action: Action, node: Knowle
     writers = list_writers(node)
     is_discredited = any(map(scorer.is_discredited, writers))
     is_accepted = scorer.classifier.accepts(*writers, item_id=node.id)
-    return scorer.classifier.allows(action, *writers) and is_accepted and not is_discredited
+    is_allowed = (
+        scorer.classifier.allows(action, *writers)
+        or (
+            action is Action.SHOW_INSIGHT
+            and scorer.classifier.classify_received(node.id) in OWN_PEERS  # INBOX-5.
+            and all(scorer.classifier.allows(action, writer) for writer in writers[1:])
+        )
+    )
+    return is_allowed and is_accepted and not is_discredited
 
 
 def explain_withheld(
@@ -248,6 +264,7 @@ def _find_objections(
             is_verified = not remote_authors.is_unverified(insight.id, insight.author)
         else:
             is_verified = classifier.is_valid_signer(insight.author, keys.get(insight.id))
+            is_verified = is_verified or classifier.classify_received(insight.id) in OWN_PEERS
         return None if is_verified else "unverified"
 
     return {node.id: objection for node in insights if (objection := find_objection(node))}

@@ -289,7 +289,9 @@ def delegate_roles(
     return document
 
 
-def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> StewardDocument:
+def revoke_key(
+    signing: SigningSession, key: str, scope: str, reason: str, kept_until: int | None = None
+) -> StewardDocument:
     """Revoke the key of a member or a delegated steward, and replace the cluster key. Idempotent.
 
     Args:
@@ -297,6 +299,7 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
         key: The public key to revoke.
         scope: The scope within which the key becomes invalid.
         reason: An explanation that is stored in the revocation.
+        kept_until: See `Revocation`. A key is revoked again if that moves this time back.
 
     Raises:
         UsageError: The key belongs to a steward of the root, which needs a root rotation instead.
@@ -308,9 +311,8 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
             f"{name} is a steward of the root; remove that key with `peer steward rotate --remove "
             f"{name}`"
         )
-    if (
-        existing := _find_existing_revocation(catalog, key, scope, signing.identity.key)
-    ) is not None:
+    existing = _find_existing_revocation(catalog, key, scope, signing.identity.key, kept_until)
+    if existing is not None:
         signing.restore_missing()
         update_cluster_keys(signing, scope)
         return existing
@@ -319,6 +321,7 @@ def revoke_key(signing: SigningSession, key: str, scope: str, reason: str) -> St
         scope=scope,
         key=key,
         at=signing.clock.wall_ms(),
+        kept_until=kept_until,
         reason=reason,
     )
     _keep_admitted_members(signing, catalog, key)
@@ -349,6 +352,7 @@ def revoke_keys(
     scope: str,
     reason: str,
     agents: Iterable[Member] = (),
+    kept_until: int | None = None,
 ) -> list[str]:
     """Apply `revoke_key`, which describes the arguments, to each key; return the digests.
 
@@ -360,7 +364,10 @@ def revoke_keys(
         for entry in agent.keys
         if entry.state != "compromised"
     }
-    return [revoke_key(signing, key, key_scope, reason).hash for key, key_scope in scopes.items()]
+    return [
+        revoke_key(signing, key, key_scope, reason, kept_until).hash
+        for key, key_scope in scopes.items()
+    ]
 
 
 def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: str) -> list[Member]:
@@ -395,7 +402,7 @@ def _keep_admitted_members(signing: SigningSession, catalog: DocumentCatalog, ke
 
 
 def _find_existing_revocation(
-    catalog: DocumentCatalog, key: str, scope: str, revoker_key: str
+    catalog: DocumentCatalog, key: str, scope: str, revoker_key: str, kept_until: int | None
 ) -> StewardDocument | None:
     """Return an existing revocation that a new one by `revoker_key` would not improve on.
 
@@ -407,6 +414,8 @@ def _find_existing_revocation(
     for document in catalog.documents.iter_by_type(REVOCATION):
         body = document.body
         if isinstance(body, Revocation) and body.key == key and scope_contains(body.scope, scope):
+            if kept_until is not None and kept_until < (body.kept_until or 0):
+                continue
             return document if trust.is_revoked(key, scope) else None
     return None
 

@@ -21,6 +21,7 @@ from peer.bus.delivery.history import truncate_history
 from peer.bus.delivery.pending import deliver_pending
 from peer.bus.delivery.progress import schedule_progress_receipts
 from peer.bus.delivery.receive import delete_inbox_pages
+from peer.bus.delivery.send import has_window_space
 from peer.bus.delivery.write_heartbeat import is_heartbeat_due, publish_current_heartbeat
 from peer.bus.delivery.write_receipts import audit_own_receipt, write_due_receipts
 from peer.bus.health.alerts import run_self_checks
@@ -30,6 +31,7 @@ from peer.home.agent_facts import is_agent_home, is_handover_due
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
+from peer.home.storage.mail.inbox import InboxStore
 from peer.home.tick_report import TickReport
 from peer.service.tick.jobs import Job, Tick
 from peer.service.tick.question_schedule import is_follow_up_due, update_assignments
@@ -47,7 +49,7 @@ from peer.trust.governance.authorization import (
     get_authorization,
 )
 from peer.trust.governance.escalations import send_escalations
-from peer.trust.members import find_epoch
+from peer.trust.members import find_epoch, list_inbox_machines
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, describe_halts
@@ -343,6 +345,31 @@ def _queue_copies(tick: Tick) -> None:
     queue_copies(tick.peer, may_wait=True)
 
 
+def _share_inbox(tick: Tick) -> None:
+    """Update the inbox on the user's other machines if it or they may have changed."""
+    peer, home = tick.peer, tick.peer.home
+    if len(machines := list_inbox_machines(peer)) < 2:
+        return
+    neighbours = filter(None, map(home.neighbours.all().get, machines))
+    states = [(row.name, row.epoch, row.state == "dead") for row in neighbours]
+    full = [  # A machine's cursor waits while its send window is full.
+        address
+        for address in home.sent.list_pending_audiences()
+        if peer.short_name(address) in machines
+        and not has_window_space(peer, home.sent.get_stream(home.state.epoch, address))
+    ]
+
+    def summarize() -> str:
+        return ascii((machines, states, full, home[InboxStore].get_last_row_ids()))
+
+    if summarize() != home.state.get(state_keys.INBOX_STAMP):
+        from peer.bus.mail.shared_inbox import share_inbox
+
+        with home.transaction():
+            has_more = share_inbox(peer)
+            home.state.put(state_keys.INBOX_STAMP, "unfinished" if has_more else summarize())
+
+
 def _write_results(tick: Tick) -> None:
     peer, authorization, report = tick.peer, tick.authorization, tick.report
     report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
@@ -490,6 +517,7 @@ _PHASES = (
     ),
     Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
     Job("assignments", lambda tick: update_assignments(tick.peer), in_pools=False),
+    Job("inbox", _share_inbox, in_pools=False),
     Job("pages, receipts and heartbeat", _write_results, acts=False),
     Job("erasures", _finish_erasures, acts=False),
     Job("extensions", lambda tick: tick.run_stage("written"), acts=False),

@@ -36,6 +36,7 @@ from soma_protocol.messages import (
     Copies,
     Handled,
     Handover,
+    InboxUpdate,
     Listing,
     PendingApprovals,
     Question,
@@ -198,6 +199,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         from peer.agents.requests import signals
 
         receiver = signals.receive_order if pending.kind == Control.kind else signals.receive_item
+    elif pending.kind == InboxUpdate.kind:
+        from peer.bus.mail.shared_inbox import receive_update
+
+        receiver = receive_update
     elif pending.kind == TaskNotifier.kind:
         from peer.channels.notifier_exchange import receive_state
 

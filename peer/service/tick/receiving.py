@@ -19,7 +19,7 @@ from peer.trust.governance.authorization import (
     cache_roster_digest,
     get_authorization,
 )
-from soma_protocol.messages import Note
+from soma_protocol.messages import InboxUpdate, Note
 from soma_registry.layout import PageName
 
 
@@ -51,6 +51,10 @@ def _receive_while_locked(peer: LocalPeer) -> bool:
     cache_halt_status(peer)
     if get_authorization(peer).member is not None:
         authorization, _ = receive_items(peer, TickReport(peer.name))
+        if peer.home.received.has_unprocessed(InboxUpdate.kind):
+            from peer.bus.mail.shared_inbox import apply_received_updates
+
+            apply_received_updates(peer)
         if authorization.may_act:
             read_awaited_receipts(peer)
     return peer.should_continue()

@@ -20,10 +20,12 @@ from peer.bus.delivery.send import publish_feed
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.mail.inbox import InboxStore
 from peer.home.storage.mail.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
 from peer.home.tick_report import TickReport
 from peer.service.tick.jobs import Tick
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.members import is_mirrored_recipient
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import (
     MissingError,
@@ -99,6 +101,7 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
         tick = peer.home.state.get(state_keys.TICK) - INCOMPLETE_FILE_TICKS
         retention.prune_stale_rows(tick)
         peer.home.message_events.prune()
+        peer.home[InboxStore].prune_marks()
         peer.home.attachments.prune()
         blob_sizes = peer.blobs.list_sizes()
         delete_orphaned_blobs(peer, blob_sizes, min_age_days=ORPHAN_BLOB_DAYS)
@@ -184,6 +187,8 @@ def _delete_pages(peer: LocalPeer, retention: RetentionStore, overdue: list[Page
 def _report_expired(peer: LocalPeer, expired: dict[str, int], report: TickReport) -> None:
     """Notify the user once about expired messages. Must be called inside a transaction."""
     for audience, count in sorted(expired.items()):
+        if is_mirrored_recipient(peer, audience):
+            continue
         recipient = peer.short_name(audience)
         total = peer.home.expiry.count_expired(audience)
         report.problems.append(
@@ -207,7 +212,11 @@ def _report_undelivered(peer: LocalPeer, cutoff: AgeCutoff) -> None:
     """Keep a problem open for each recipient with messages unacknowledged for a week."""
     problems = peer.home.problems
     now_ms = peer.clock.wall_ms()
-    undelivered = peer.home.expiry.count_unacknowledged(cutoff)
+    undelivered = {
+        audience: count
+        for audience, count in peer.home.expiry.count_unacknowledged(cutoff).items()
+        if not is_mirrored_recipient(peer, audience)
+    }
     if not undelivered and not problems.list_open("undelivered_messages"):
         return
     with peer.home.transaction():

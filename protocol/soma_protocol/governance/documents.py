@@ -231,6 +231,9 @@ class Revocation:
     """A steward document that permanently invalidates a member's or delegate's key in a scope.
 
     A key that the root lists is removed by signing a new root instead.
+
+    Attributes:
+        kept_until: The peers of the key's user keep what they had received from it by this time.
     """
 
     type: Literal["soma/revocation/1"] = REVOCATION
@@ -239,6 +242,7 @@ class Revocation:
     scope: Scope
     key: Key
     at: Millis
+    kept_until: Millis | None = None
     reason: Line = ""
     encrypted: EncryptedTexts | None = None
 

@@ -424,6 +424,7 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
     never_mail = {
         "relay",
         "copies",
+        "inbox",
         "sharing",
         "completion",
         "approvals",

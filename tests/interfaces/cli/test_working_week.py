@@ -77,7 +77,6 @@ def test_move_off_the_first_machine_prints_a_revocation_that_runs(
     server("steward", "restore", str(tmp_path / "usb"))
     directory = str(server.base / "books")
     moved = server("agent", "move", "books", directory, "--yes", "--json").json
-    assert moved["reports_to"] == "kay"
     server(*moved["revoke_command"].split()[1:])
 
 

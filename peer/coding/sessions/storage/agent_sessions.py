@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Literal
 
 from peer.home.storage.database import Store
 from peer.home.storage.mail.message_events import READ, ROUTED
-from peer.home.storage.mail.messages import IN_INBOX_SQL
+from peer.home.storage.mail.messages import IN_INBOX_SQL, IS_MIRRORED_SQL
 from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 SessionState = Literal["busy", "idle"]
 StuckReason = Literal["", "waiting", "limited", "dead"]
 
-_UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL"
+# A mirrored message is left to the sessions of the machine to which it was sent.
+_UNREAD = f"{IN_INBOX_SQL} AND item.read_at IS NULL AND NOT {IS_MIRRORED_SQL}"
 
 
 class AgentSession(NamedTuple):

@@ -103,7 +103,7 @@ class ExpiryStore(Store):
         """Count the messages older than a cutoff that are still being resent, by recipient."""
         rows = self._db.read(
             "SELECT audience, count(*) FROM item WHERE is_local = 1 AND audience <> 'all'"
-            " AND kind NOT IN ('relay', 'copies', 'approvals', 'handled', 'handover')"
+            " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')"
             " AND row_id <= ?1"
             " AND (state = 'waiting' OR (state = 'paged' AND EXISTS (SELECT 1 FROM outgoing_page"
             " WHERE acknowledged_at IS NULL AND audience = item.audience AND epoch = item.epoch"

@@ -9,11 +9,19 @@ from peer.home.storage.database import Store, make_placeholders
 from peer.home.storage.hooks import StorageHooks
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.records import record
+from soma_protocol.records import NamedTuple, record
 
 MIN_ID_CHARS = 4
 # The state of a message that was sent within this home. It is stored once, as a received item.
 INTERNAL = "internal"
+
+
+class Signer(NamedTuple):
+    """A peer that has signed a message on its way, and when the next one received it (Unix ms)."""
+
+    signer: str
+    key: str
+    received_at: int
 
 
 @record
@@ -111,6 +119,11 @@ class StoredMessage:
         return is_outside_feed and b'"restriction":{' in self.data
 
     @property
+    def is_mirrored(self) -> bool:
+        """Whether it is mail to another machine of the user; see `peer.bus.mail.shared_inbox`."""
+        return self.key is not None and self.seq is None and self.audience != "all"
+
+    @property
     def is_internal(self) -> bool:
         """Whether a session or the user of this home sent it to another of them."""
         return self.state == INTERNAL
@@ -154,6 +167,7 @@ IN_INBOX_SQL = (
     " AND (item.kind NOT IN ('escalation', 'request')"
     " OR item.id IN (SELECT item FROM received_escalation))"
 )
+IS_MIRRORED_SQL = "(item.stream_row_id IS NOT NULL AND item.seq IS NULL AND item.audience <> 'all')"
 _PUBLISHED = (
     "item.audience = 'all' AND item.state NOT IN ('held', 'dropped') AND item.kind <> 'relay'"
 )
@@ -231,6 +245,8 @@ class MessageStore(Store):
             " AND reply.thread <> reply.id AND reply.row_id > item.row_id"
             " AND (reply.is_local = 1 OR reply.state = 'internal')"
             " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
+            " AND NOT EXISTS (SELECT 1 FROM inbox_mark"
+            " WHERE inbox_mark.item = item.id AND is_answered)"
             " AND NOT EXISTS (SELECT 1 FROM item AS notice WHERE notice.thread = item.thread"
             " AND notice.thread <> notice.id AND notice.author = item.author AND notice.auto"
             " AND json_extract(CAST(notice.data AS TEXT), '$.re') = item.id"
@@ -435,10 +451,28 @@ class MessageStore(Store):
         )
         return {row[0] for row in rows}
 
+    def list_signers(self, item_id: str) -> list[Signer]:
+        """Return a received item's author, and each machine of the user that has passed it on."""
+        row = self._db.read_one(
+            "SELECT hops, incoming_stream.author, key, stored_at FROM item JOIN incoming_stream"
+            " ON incoming_stream.row_id = item.stream_row_id WHERE id = ?",
+            item_id,
+        )
+        if row is None:
+            return []
+        return [*(Signer(**hop) for hop in canonical.decode(row[0] or b"[]")), Signer(*row[1:])]
+
     def mark_read(self, row_ids: list[int], now_ms: int) -> None:
         """Mark messages as read. Must be called inside a transaction."""
         for hooks in list_hooks(StorageHooks):
             hooks.record_reads(self._db, row_ids, now_ms)
+        self._db.write_many(
+            "INSERT OR IGNORE INTO inbox_mark (item, is_answered, is_local) SELECT id, 0, 1"
+            " FROM item WHERE row_id = ? AND read_at IS NULL"
+            " AND EXISTS (SELECT 1 FROM key_value WHERE name = 'inbox_stamp')"
+            " AND NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'agent_config')",
+            [(row_id,) for row_id in row_ids],
+        )
         self._db.write_many(
             "UPDATE item SET read_at = ? WHERE row_id = ? AND read_at IS NULL",
             [(now_ms, row_id) for row_id in row_ids],
@@ -448,7 +482,7 @@ class MessageStore(Store):
         return self._select(
             "item.state <> 'cancelled'"
             " AND item.kind NOT IN ('relay', 'copies', 'sharing', 'approvals', 'decision',"
-            " 'handled', 'handover', 'listing', 'signal')"
+            " 'handled', 'handover', 'listing', 'signal', 'inbox')"
             f" AND {where}",
             *values,
         )

@@ -37,7 +37,9 @@ class PageRef(NamedTuple):
 
 EMPTY_CUTOFF = AgeCutoff(0, 0)
 # No user wrote these.
-COUNT_NON_RELAY_SQL = "sum(kind NOT IN ('relay', 'copies', 'approvals', 'handled', 'handover'))"
+COUNT_NON_RELAY_SQL = (
+    "sum(kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover'))"
+)
 # A hostile member can start any number of epochs and damage any number of its own files.
 MAX_EPOCHS_PER_PEER = 8
 MAX_DAMAGED_PER_AUTHOR = 1_000

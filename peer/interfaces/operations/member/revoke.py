@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from contextlib import closing, suppress
+from datetime import datetime
 from typing import Annotated
 
-from peer.agents.replication.receive import refresh_home_copies
+from peer.agents.replication.receive import refresh_copies
+from peer.home.agent_facts import find_host_folder
 from peer.home.effective_documents import apply_revocations
 from peer.home.extension_points import list_hooks
-from peer.home.storage.paths import is_git_url
-from peer.home.text import Row, format_count
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import is_git_url, list_identities
+from peer.home.text import Row, format_count, format_timestamp
 from peer.home.validation import parse_scope
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
@@ -22,8 +26,10 @@ from peer.membership.stewards.roster_keys import is_encrypted
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from peer.membership.stewards.squads import describe_squads
 from peer.membership.stewards.tickets import cancel_ticket
-from soma_protocol.errors import UsageError
-from soma_protocol.governance.documents import ROSTER, Roster
+from peer.service.tick.receiving import fetch_presence
+from peer.trust.members import list_inbox_machines
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.governance.documents import REVOCATION, ROSTER, Revocation, Roster
 from soma_protocol.names import describe_scope, get_worker_pool
 
 
@@ -31,7 +37,8 @@ from soma_protocol.names import describe_scope, get_worker_pool
     "member revoke",
     signs=True,
     examples=[
-        'peer member revoke core --reason "its laptop was stolen"',
+        'peer member revoke server --reason "retired"',
+        'peer member revoke laptop --stolen "2026-09-21 18:00"',
         "peer member revoke ann '*.eu'",
     ],
 )
@@ -41,11 +48,13 @@ def revoke(
     scope: str | None = None,
     *,
     reason: Annotated[str, Param(is_text=True)] = "",
+    stolen: Annotated[str | None, Param(metavar="DATE")] = None,
 ) -> Result[Row]:
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
     WHO is a member, an unused invitation, a pool, a delegated steward or a key.
     A member's items still in transit become invalid. The agents that it hosts are revoked with it.
+    Its owner's other machines keep the messages and insights that they have received from them.
 
     The documents of a steward become invalid too, except halts, denials, and a
     charter or roster without an earlier version by another steward. Changes also survive in
@@ -59,16 +68,25 @@ def revoke(
         subject: WHO.
         scope: A cluster or region, by default that of WHO.
         reason: The reason, visible to all members.
+        stolen: Trust only the items that arrived before this local date or time.
     """
     reason = parse_line(reason, "the reason")
+    stolen_ms = None if stolen is None else _parse_past_time_ms(stolen, signing.clock.wall_ms())
     if scope is None and (cancelled := _cancel_ticket(signing, subject)):
         return cancelled
     before = signing.load_catalog()
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope) if scope else default_scope
     agents = list_hosted_agents(signing, keys, resolved_scope)
-    refresh_home_copies(signing.home)  # Updates that a revoked key has signed are refused.
-    digests = revoke_keys(signing, keys, resolved_scope, reason, agents)
+    _receive_pending(signing.home)  # Files that a revoked key has signed are refused.
+    kept_until = None
+    if machine := _find_owned_machine(signing, subject, keys):
+        kept_until = signing.clock.wall_ms() + 1 if stolen_ms is None else stolen_ms
+        earlier = _list_kept_keys(signing, before, machine)
+        if earlier.keys() >= {*keys}:  # A repeated revocation can only move the time back.
+            kept_until = min(kept_until, *earlier.values()) if earlier else None
+        keys += [key for key in earlier if stolen_ms is not None and key not in keys]
+    digests = revoke_keys(signing, keys, resolved_scope, reason, agents, kept_until)
     fingerprints = [format_key_fingerprint(key) for key in keys]
     after = signing.load_catalog()
     names = list_names_to_review(before, after, signing.identity.cluster, keys)
@@ -82,6 +100,7 @@ def revoke(
         "fingerprints": fingerprints,
         "digests": digests,
         "agents": [agent.name for agent in agents if agent.active],
+        "kept_until": None if kept_until is None else format_timestamp(kept_until),
         "squads_without_coordinator": squads,
         "review": names,
         "reset_command": "peer steward reset" if is_steward else None,
@@ -106,18 +125,93 @@ def revoke(
         f"{squad} needs a new coordinator: `peer squad coordinator {squad} NAME`"
         for squad in squads
     )
-    lines.append("agents no longer recall its messages; their notes stay")
-    lines.append("its holder keeps:")
-    lines.append("  its mail and tasks, and everything published in the cluster so far")
-    lines += (f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure())
-    lines.append("  if it was your own machine, your notification URLs and bot token; replace them")
+    lines += _describe_kept(subject, kept_until, is_stolen=stolen is not None)
+    return Result(value, [*lines, *_describe_exposure(signing, after)])
+
+
+def _describe_kept(subject: str, kept_until: int | None, *, is_stolen: bool) -> Iterator[str]:
+    if kept_until is None:
+        yield "agents no longer recall its messages; their notes stay"
+        return
+    yield "kept: the messages and insights from it and its agents that its owner's other"
+    yield f"  machines had received before {format_timestamp(kept_until)}"
+    yield "dropped: their messages in transit, their waiting requests and their ratings"
+    if is_stolen:
+        yield "later messages are marked as compromised, and agents no longer recall them"
+    else:
+        yield f"if it was stolen: peer member revoke {output.sanitize_line(subject)} --stolen DATE"
+
+
+def _describe_exposure(signing: SigningSession, after: DocumentCatalog) -> Iterator[str]:
+    yield "its holder keeps:"
+    yield "  its mail and tasks, and everything published in the cluster so far"
+    yield from (
+        f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure()
+    )
+    yield "  if it was your own machine, your notification URLs and bot token; replace them"
     host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
     ability = "delete" if is_encrypted(after) else "read and delete"
-    lines.append(f"also remove its access {host}, or it can still {ability} files")
+    yield f"also remove its access {host}, or it can still {ability} files"
     if is_encrypted(after):
-        lines.append("until a peer confirms, the revoked key can read what that peer publishes")
-    lines.append("to see which peers have confirmed the revocation: peer network show")
-    return Result(value, lines)
+        yield "until a peer confirms, the revoked key can read what that peer publishes"
+    yield "to see which peers have confirmed the revocation: peer network show"
+
+
+def _parse_past_time_ms(text: str, now_ms: int) -> int:
+    """Return the Unix time of an ISO date or time, which is local unless it has an offset."""
+    with suppress(ValueError, OverflowError, OSError):
+        time_ms = round(datetime.fromisoformat(text).timestamp() * 1000)
+        if 0 <= time_ms <= now_ms:
+            return time_ms
+    raise UsageError(
+        f"{text[:40]!r} is not a time in the past, so nothing was revoked",
+        'give --stolen the last time that you had the machine, as 2026-09-21 or "2026-09-21 18:00"',
+    )
+
+
+def _receive_pending(home: str) -> None:
+    """Fetch the agents' copies and the shared inbox for each machine's peer in a `PEER_HOME`."""
+    for folder, identity in list_identities(home, "peers", errors=[]):
+        if find_host_folder(folder) is None:
+            with suppress(SomaError):
+                host = open_peer(folder, identity, defer_key=True)
+                with closing(host.home):
+                    refresh_copies(host)
+                    if len(list_inbox_machines(host)) > 1:
+                        fetch_presence(host)
+
+
+def _find_owned_machine(signing: SigningSession, subject: str, keys: Collection[str]) -> str:
+    """Return the name of the revoked member if it is one of several machines of a user, or ""."""
+    roster = load_admitted_roster(signing)
+    machines = [member for member in roster.members if not member.host]
+    for member in machines:
+        is_named = subject in (member.name, f"{member.name}@{roster.cluster}")
+        if (is_named or any(map(member.get_key_state, keys))) and any(
+            roster.have_same_user(member.name, other.name) for other in machines if other != member
+        ):
+            return member.name
+    return ""
+
+
+def _list_kept_keys(signing: SigningSession, catalog: DocumentCatalog, name: str) -> dict[str, int]:
+    """Return the `kept_until` of the keys that earlier revocations have taken from a machine."""
+    machine_keys = {
+        entry.key
+        for member in load_admitted_roster(signing).members
+        for entry in member.keys
+        if name == (entry.host or member.host or member.name)
+    }
+    times: dict[str, int] = {}
+    for document in catalog.documents.iter_by_type(REVOCATION):
+        body = document.body
+        if (
+            isinstance(body, Revocation)
+            and body.key in machine_keys
+            and body.kept_until is not None
+        ):
+            times[body.key] = min(body.kept_until, times.get(body.key, body.kept_until))
+    return times
 
 
 def _cancel_ticket(signing: SigningSession, subject: str) -> Result[Row] | None:

@@ -19,7 +19,6 @@ from peer.agents.definition.oauth import describe_missing_login
 from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
-from peer.agents.peers import find_owner
 from peer.agents.replication.copies import sort_omissions
 from peer.agents.replication.receive import receive_copies
 from peer.agents.snapshots.scan import format_path
@@ -100,7 +99,6 @@ def move_command(
         config = load_agent_config(agent.home)
         missing = config.list_missing_keys(load_connection_secrets(folder))
         missing_logins = list_missing_logins(agent, config.connections)
-        reports_to = host.short_name(find_owner(agent))
         if obstacle := find_obstacle(agent):
             warnings.append(f"{name} takes no turns yet: {obstacle}")
     warnings += (describe_missing_secret(name, key) for key in missing)
@@ -119,7 +117,6 @@ def move_command(
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
         "revoke_command": revoke_command,
-        "reports_to": reports_to,
         "copy": plan and _dump_plan(plan),
     }
     output.print_committed(invocation, value, lambda: _format_moved(value, plan))
@@ -197,10 +194,8 @@ def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
             yield f"work that {machine} may have begun needs your approval for changing calls"
             yield "each waiting request continues once its sender's machine has seen the move"
         if value["revoke_command"]:
-            if value["reports_to"] == machine:
-                yield f"its reports still go to the inbox of {machine}, and to a connected chat"
             yield f"if {machine} may be in other hands: {value['revoke_command']}"
-            yield f"  agents then no longer recall the messages from {machine} and its agents"
+            yield "  if it was stolen, add the time of the theft with --stolen"
         if plan.conflicts:
             yield shorten_paths(f"the files that differed are in {plan.backup_directory}")
     if value["admit_command"]:
