@@ -10,7 +10,7 @@ from peer.trust.governance.squads import (
     list_common_squads,
     list_squads_of,
 )
-from peer.trust.policy import build_classifier, list_own_machines
+from peer.trust.policy import build_classifier, list_own_machines, list_sibling_machines
 from soma_protocol.governance.documents import STEWARD_ROLE
 
 
@@ -28,11 +28,10 @@ def list_inbox_machines(peer: LocalPeer) -> list[str]:
 def is_users_machine(peer: LocalPeer, address: str) -> bool:
     """Return whether an address is in `list_inbox_machines`, or a revoked machine of that user."""
     name, roster = peer.short_name(address), get_authorization(peer).roster
-    member = roster.get_member(name) if roster else None
-    if roster is None or member is None or member.host:
-        return False
     machines = list_inbox_machines(peer)
-    return name in machines or (not member.active and roster.have_same_user(name, machines[0]))
+    if name in machines or roster is None or get_authorization(peer).admits(address):
+        return name in machines
+    return any(member.name == name for member in list_sibling_machines(roster, machines[0]))
 
 
 def is_mirrored_recipient(peer: LocalPeer, address: str) -> bool:

@@ -584,6 +584,13 @@ def may_inherit_agent(roster: Roster, old_host: str, new_host: str) -> bool:
     return roster.have_same_user(old_host, new_host)
 
 
+def list_sibling_machines(roster: Roster, name: str) -> list[Member]:
+    """Return the other machines of a machine's user, including revoked ones. An agent has none."""
+    machines = {member.name: member for member in roster.members if not member.host}
+    others = machines.values() if machines.pop(name, None) else ()
+    return [member for member in others if roster.have_same_user(name, member.name)]
+
+
 def is_from_owner(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether the local peer's user has written a received message in person."""
     is_personal = not (message.auto or message.agent or message.from_person)

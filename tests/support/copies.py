@@ -36,8 +36,8 @@ class Shop:
         return open_peer(*select_identity(str(machine.home), "peers", name, None), clock=self.clock)
 
     def tick(self, *peers: LocalPeer) -> None:
-        """Tick some peers in order, by default enough for a copy to be acknowledged."""
-        for peer in peers or (self.host, self.agent, self.kay, self.agent):
+        """Tick some peers in order, by default enough for mail and its copy to be acknowledged."""
+        for peer in peers or (self.host, self.agent, self.kay, self.agent, self.kay, self.agent):
             self.clock.advance(2_000)
             run_tick(peer)
 

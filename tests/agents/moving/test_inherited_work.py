@@ -100,8 +100,9 @@ def test_copy_that_is_older_than_an_answer_repeats_nothing(shop: Shop) -> None:
     colleague("tick")
     assert list_served(shop.laptop) == []
     assert shop.laptop("agent", "show", "books", "--json").json["requests"] == []
-    assert shop.list_answers() == ["acknowledged", "copied", "not copied"]
-    assert [message["text"] for message in colleague("inbox", "--json").json] == ["theirs"]
+    assert shop.list_answers() == ["acknowledged", "copied", "not copied", "theirs"]
+    inbox = colleague("inbox", "--json").json
+    assert [message["text"] for message in inbox if message["to"] == "colleague"] == ["theirs"]
 
 
 def test_undelivered_answer_and_the_lost_machines_attachment_survive(shop: Shop) -> None:

@@ -47,7 +47,7 @@ def test_first_machine_sees_the_backlog_and_gets_the_reports_of_a_server(
     for _ in range(2):
         server.take_turn("books")
     assert [message["kind"] for message in laptop("inbox", "--json").json] == ["answer", "note"]
-    assert server("inbox", "--json").json == []
+    assert server("inbox", "--json").json == laptop("inbox", "--json").json
 
 
 def test_repeated_direct_alert_is_one_problem(make_team) -> None:

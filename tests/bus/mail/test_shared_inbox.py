@@ -17,6 +17,7 @@ from peer.knowledge.insights.trust import filter_trustworthy
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import DAY_MS, canonical, limits
 from soma_protocol.messages import Hop, InboxUpdate, ItemHead, Note, build_item
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 
 pytestmark = pytest.mark.integration
@@ -73,7 +74,7 @@ def list_open_questions(machine: Machine) -> list[str]:
 
 def is_shown_to_models(machine: Machine, name: str, item_id: str) -> bool:
     with machine.open(name) as peer:
-        return bool(find_allowed_ids(peer, Action.SHOW_TEXT, [peer.home.messages.get(item_id)]))
+        return bool(find_allowed_ids(peer, Action.SHOW_TEXT, [homes.get_message(peer, item_id)]))
 
 
 def forge_report(author: str, text: str) -> dict[str, Any]:
@@ -229,7 +230,7 @@ def test_revocation_keeps_the_messages_of_a_machine_and_its_agents(owner: Owner)
         assert is_shown_to_models(machine, name, kept["id"])
     assert is_shown_to_models(owner.laptop, "clerk", order_id)
     with owner.laptop.open("clerk") as clerk:
-        assert not find_allowed_ids(clerk, Action.WAKE, [clerk.home.messages.get(order_id)])
+        assert not find_allowed_ids(clerk, Action.WAKE, [homes.get_message(clerk, order_id)])
 
 
 @pytest.mark.parametrize("options", [(), ("--stolen", "2001-01-01")])
@@ -241,7 +242,7 @@ def test_revocation_keeps_an_insight_unless_it_came_after_the_theft(
     owner.laptop("member", "revoke", "server", *options)
     tick(owner.laptop)
     with owner.laptop.open("clerk") as clerk:
-        (insight,) = clerk.home.nodes.get_many([item_id]).values()
+        (insight,) = homes.get_nodes(clerk, [item_id]).values()
         assert bool(filter_trustworthy(clerk, [insight])) == (not options)
 
 
@@ -261,7 +262,7 @@ def test_dead_machine_causes_no_alarm_and_catches_up_when_it_returns(
         tick(owner.server)
         for name in ("books", "server"):
             with owner.server.open(name) as peer:
-                kinds = {problem.kind for problem in peer.home.problems.list_open()}
+                kinds = {problem.kind for problem in homes.list_problems(peer)}
                 assert kinds.isdisjoint({"undelivered_messages", "expired_messages"})
     assert owner.server("status", "--json").json["outbox"] == 0
     tick(*(owner.laptop, owner.server) * 5)
@@ -311,6 +312,7 @@ def test_reports_survive_the_loss_of_the_first_machine(
     (tmp_path / "usb").mkdir()
     owner.laptop("steward", "backup", str(tmp_path / "usb"))
     report(owner.laptop, "clerk", "First.")
+    tick(owner.server)
     owner.server("steward", "restore", str(tmp_path / "usb"))
     owner.server("agent", "move", "clerk", str(owner.server.base / "clerk"), "--yes")
     owner.server("member", "revoke", "kay@lab")

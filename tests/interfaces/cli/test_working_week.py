@@ -23,7 +23,6 @@ def test_removal_tells_a_person_whose_question_waits(laptop: Machine) -> None:
     """HOSTED-5."""
     laptop.add_agent("books")
     server = laptop.invite("server", "--mine")
-    assert "kay" in server("inbox").stdout
     [question] = server("send", "books", "Sales?", "--kind", "question", "--json").json["ids"]
     assert "Sales?" in laptop("agent", "remove", "books").stdout
     server("tick")

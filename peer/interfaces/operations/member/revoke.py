@@ -28,6 +28,7 @@ from peer.membership.stewards.squads import describe_squads
 from peer.membership.stewards.tickets import cancel_ticket
 from peer.service.tick.receiving import fetch_presence
 from peer.trust.members import list_inbox_machines
+from peer.trust.policy import list_sibling_machines
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.governance.documents import REVOCATION, ROSTER, Revocation, Roster
 from soma_protocol.names import describe_scope, get_worker_pool
@@ -184,13 +185,10 @@ def _receive_pending(home: str) -> None:
 def _find_owned_machine(signing: SigningSession, subject: str, keys: Collection[str]) -> str:
     """Return the name of the revoked member if it is one of several machines of a user, or ""."""
     roster = load_admitted_roster(signing)
-    machines = [member for member in roster.members if not member.host]
-    for member in machines:
+    for member in roster.members:
         is_named = subject in (member.name, f"{member.name}@{roster.cluster}")
-        if (is_named or any(map(member.get_key_state, keys))) and any(
-            roster.have_same_user(member.name, other.name) for other in machines if other != member
-        ):
-            return member.name
+        if is_named or any(map(member.get_key_state, keys)):
+            return member.name if list_sibling_machines(roster, member.name) else ""
     return ""
 
 
