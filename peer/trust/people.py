@@ -5,19 +5,21 @@ names them in `from_person`. Their rights come only from the agents that list th
 
 Each of the owner's machines keeps its own changes, and sends them to the others. A reader merges
 these lists: for each name, the latest invitation counts, in its most advanced state. A removal
-therefore wins over a concurrent use of the code. The list of a stolen machine counts only with its
-removals, and that of any other former machine stays in effect.
+therefore wins over a concurrent use of the code. Of a revoked machine's list, the removals
+count, and the entries that had arrived by the time that the revocation names.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Annotated, Literal, get_args
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.mail.messages import Signer
 from peer.trust.members import is_stolen_key
+from peer.trust.policy import build_classifier
 from soma_protocol import wire
 from soma_protocol.records import record
 from soma_protocol.wire import Between, Matches, PeerName
@@ -54,7 +56,8 @@ class Person:
 
 def load_people(host: LocalPeer) -> dict[str, Person]:
     """Return the people of a machine's owner by name, including the removed ones."""
-    return _merge(_list_valid_entries(host))
+    authors = host.home.state.list_suffixes(state_keys.PEOPLE)
+    return _merge(person for author in authors for person in load_changes(host, author))
 
 
 def list_joined(host: LocalPeer, service: str = "") -> list[Person]:
@@ -64,9 +67,8 @@ def list_joined(host: LocalPeer, service: str = "") -> list[Person]:
 
 
 def load_changes(host: LocalPeer, author: str) -> tuple[Person, ...]:
-    """Return the list of the machine with a full address, as far as this one knows it."""
-    stored = json.loads(host.home.state.get(state_keys.PEOPLE[author]) or "{}")
-    return tuple(wire.trusted(Person, row) for row in stored.get("people", ()))
+    """Return the valid entries of the machine with a full address, as far as they have arrived."""
+    return tuple(_load_entries(host, author))
 
 
 def save_changes(host: LocalPeer, author: str, key: str, people: Iterable[Person]) -> None:
@@ -78,17 +80,22 @@ def save_changes(host: LocalPeer, author: str, key: str, people: Iterable[Person
         key: The key with which it has signed them, or "" for the local machine.
         people: The entries.
     """
-    if merged := _merge([*_list_valid_entries(host, author), *people]):
-        stored = {"key": key, "people": list(map(wire.dump, merged.values()))}
-        host.home.state.put(state_keys.PEOPLE[author], json.dumps(stored))
+    earlier, signer = _load_entries(host, author), Signer(author, key, host.clock.wall_ms())
+    merged = _merge([*earlier, *people]).values()
+    if rows := [[wire.dump(person), *earlier.get(person, signer)] for person in merged]:
+        host.home.state.put(state_keys.PEOPLE[author], json.dumps(rows))
 
 
-def _list_valid_entries(host: LocalPeer, *authors: str) -> Iterator[Person]:
-    for author in authors or host.home.state.list_suffixes(state_keys.PEOPLE):
-        key = json.loads(host.home.state.get(state_keys.PEOPLE[author]) or "{}").get("key")
-        is_stolen = bool(key) and is_stolen_key(host, author, key)
-        entries = load_changes(host, author)
-        yield from (each for each in entries if each.state == "removed" or not is_stolen)
+def _load_entries(host: LocalPeer, author: str) -> dict[Person, Signer]:
+    rows = json.loads(host.home.state.get(state_keys.PEOPLE[author]) or "[]")
+    entries = {wire.trusted(Person, fields): Signer(*origin) for fields, *origin in rows}
+    return {
+        person: signer
+        for person, signer in entries.items()
+        if person.state == "removed"
+        or not (signer.key and is_stolen_key(host, author, signer.key))
+        or build_classifier(host).is_kept(signer)
+    }
 
 
 def _merge(entries: Iterable[Person]) -> dict[str, Person]:

@@ -54,7 +54,7 @@ def is_owner_mail(peer: LocalPeer, message: StoredMessage) -> bool:
     the machines, and mail for one machine's sessions and programs, stays where it is.
     """
     head = load_readable_head(message) if message.kind in _KINDS else None
-    if head is None or head.to_session or message.audience == ALL:
+    if head is None or head.to_session or head.to_person or message.audience == ALL:
         return False
     if head.auto and head.kind == "question":  # It is meant for the recipient's handler.
         return False
@@ -287,7 +287,7 @@ def _unwrap_message(peer: LocalPeer, update: Item) -> Item | None:
     if not (
         message.body
         and message.head.kind in _KINDS
-        and not message.head.to_session
+        and not (message.head.to_session or message.head.to_person)
         and is_users_machine(peer, body.to or "")
         and not is_users_machine(peer, author)
     ):
