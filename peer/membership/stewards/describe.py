@@ -146,7 +146,10 @@ def _compare_rosters(new: Roster, old: Roster) -> Iterator[str]:
 def _describe_unversioned(body: Revocation | Order | Decision) -> str:
     target = _describe_target(body.scope, body.reason)
     if isinstance(body, Revocation):
-        return f"permanently revokes the key {format_key_fingerprint(body.key)} for {target}"
+        line = f"permanently revokes the key {format_key_fingerprint(body.key)} for {target}"
+        if body.kept_until is None:
+            return line
+        return f"{line}; its owner keeps its items from before {_format_expiry(body.kept_until)}"
     if isinstance(body, Decision):
         verb = "approves" if body.decision == "approve" else "denies"
         until = "" if body.until is None else f" until {_format_expiry(body.until)}"

@@ -47,6 +47,7 @@ def test_first_machine_sees_the_backlog_and_gets_the_reports_of_a_server(
     for _ in range(2):
         server.take_turn("books")
     assert [message["kind"] for message in laptop("inbox", "--json").json] == ["answer", "note"]
+    server("tick")
     assert server("inbox", "--json").json == laptop("inbox", "--json").json
 
 
