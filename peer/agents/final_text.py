@@ -29,8 +29,10 @@ from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
+from peer.trust.members import is_users_machine
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.messages import Answer, Body, Completion, Note, build_item
@@ -67,7 +69,7 @@ class Reader(NamedTuple):
     @property
     def recipient(self) -> str:
         """The invited person for whom its message was signed, or else its address."""
-        return self.request.sender if self.request else self.address
+        return (self.request.from_person if self.request else "") or self.address
 
     @property
     def question(self) -> StoredMessage | None:
@@ -80,7 +82,8 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
     messages = list(filter(None, (causes.find_cause_message(peer, cause) for cause in requests)))
     for message in messages:
         if message.kind == "question" and (head := load_readable_head(message)):
-            return Reader(message.author, message, head.is_by_user or bool(head.from_person))
+            is_person = head.is_by_user or bool(head.from_person)
+            return Reader(_find_return_address(peer, message), message, is_person)
     for cause in requests:
         if cause.reports_to_owner:
             owner, first = find_owner(peer), find_message(peer, cause.request_id)
@@ -90,8 +93,18 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
         head = load_readable_head(message)
         is_request = head and message.audience != ALL and not causes.is_passive(message, head)
         if is_request and causes.get_authority(peer, message) == "owner":
-            return Reader(message.author, message)
+            return Reader(_find_return_address(peer, message), message)
     return None
+
+
+def _find_return_address(peer: LocalPeer, message: StoredMessage) -> str:
+    """Return a message's author, or another of the owner's machines if that one is revoked."""
+    is_member = get_authorization(peer).admits(message.author)
+    return (
+        message.author
+        if is_member or not is_users_machine(peer, message.author)
+        else find_owner(peer)
+    )
 
 
 def send_final_text(
@@ -304,7 +317,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
     """
     message = causes.find_cause_message(peer, request)
     if message is not None and message.audience != ALL and not message.auto:  # AUTO-2.
-        reader = Reader(message.author, message)
+        reader = Reader(_find_return_address(peer, message), message)
     elif request.reports_to_owner:
         reader = Reader(find_owner(peer), routine=request.routine)
     else:
@@ -346,7 +359,7 @@ def _send(
     attach_journal(peer)
     send_items(
         peer,
-        [reader.address],
+        [reader.recipient],
         [body],
         re=request.id if request else None,
         thread=request.thread if request else reader.thread,

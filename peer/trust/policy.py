@@ -277,7 +277,7 @@ class Classifier:
         """Return the party of a message's signer, or of the invited person for whom it signed."""
         signer = ("", CURRENT_KEY) if message.state == INTERNAL else (message.author, message.key)
         party = self.classify(*signer)
-        if party in OUTSIDERS and action is Action.SHOW_TEXT:
+        if party in OUTSIDERS and action in (Action.SHOW_TEXT, Action.WAKE):
             party = self.classify_received(message.id)
         if not message.from_person:
             return party

@@ -21,7 +21,7 @@ from peer.home.storage import state_keys, statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, one_line
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWNERS, Action, build_classifier, classify, find_allowed_ids
+from peer.trust.policy import OWNERS, Action, build_classifier, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.messages import Completion, ItemHead
 from soma_protocol.page import ALL
@@ -186,8 +186,8 @@ def get_authority(peer: LocalPeer, message: StoredMessage) -> str:
     """Return `owner`, `teammate` or `automatic`; see `TurnMessage.authority`."""
     if message.auto:
         return "automatic"
-    is_personal = not (message.agent or message.from_person)
-    is_from_owner = is_personal and classify(peer, message.author) in OWNERS
+    party = build_classifier(peer).classify_sender(message, Action.WAKE)
+    is_from_owner = party in OWNERS and not message.agent
     return "owner" if is_from_owner else "teammate"
 
 

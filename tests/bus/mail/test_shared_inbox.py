@@ -229,8 +229,20 @@ def test_revocation_keeps_the_messages_of_a_machine_and_its_agents(owner: Owner)
         assert kept["trust"] == "retired"
         assert is_shown_to_models(machine, name, kept["id"])
     assert is_shown_to_models(owner.laptop, "clerk", order_id)
-    with owner.laptop.open("clerk") as clerk:
-        assert not find_allowed_ids(clerk, Action.WAKE, [homes.get_message(clerk, order_id)])
+
+
+@pytest.mark.parametrize("options", [(), ("--stolen", "2001-01-01")])
+def test_request_of_a_revoked_machine_continues_unless_it_came_after_the_theft(
+    owner: Owner, options: tuple[str, ...]
+) -> None:
+    """INBOX-5, FORMAT-247."""
+    owner.server("send", "clerk", "How many birches?", "--kind", "question")
+    owner.laptop("agent", "pause", "clerk")
+    tick(owner.laptop)
+    owner.laptop("member", "revoke", "server", *options)
+    owner.laptop("agent", "resume", "clerk")
+    assert bool(owner.laptop.take_turn("clerk")) == (not options)
+    assert ("Done." in read_inbox(owner.laptop)) == (not options)
 
 
 @pytest.mark.parametrize("options", [(), ("--stolen", "2001-01-01")])

@@ -192,6 +192,18 @@ def test_removal_on_another_machine_ends_access_and_open_requests(open_office) -
     office.shop.ask("Tell manager", tell)
 
 
+@pytest.mark.parametrize("options", [(), ("--stolen", "2001-01-01")])
+def test_people_of_a_revoked_machine_stay_unless_they_joined_after_the_theft(
+    open_office, options
+) -> None:
+    office = open_office()
+    office.shop.clock.wall -= DAY_MS  # The revocation takes its time from the real clock.
+    office.join("manager")
+    office.shop.laptop("member", "revoke", "server", *options)
+    office.shop.tick(office.shop.kay)
+    assert list_names(office.shop.kay) == ([] if options else ["manager"])
+
+
 def test_person_cancels_their_own_request(open_office) -> None:
     office = open_office(is_remote=True)
     cleaner = office.join("cleaner")

@@ -136,9 +136,9 @@ def _describe_kept(subject: str, kept_until: int | None, *, is_stolen: bool) -> 
         return
     yield "kept: the messages and insights from it and its agents that its owner's other"
     yield f"  machines had received before {format_timestamp(kept_until)}"
-    yield "dropped: their messages in transit, their waiting requests and their ratings"
+    yield "dropped: their messages in transit, its agents' requests and their ratings"
     if is_stolen:
-        yield "later messages are marked as compromised, and agents no longer recall them"
+        yield "later messages are marked as compromised, and agents no longer act on them"
     else:
         yield f"if it was stolen: peer member revoke {output.sanitize_line(subject)} --stolen DATE"
 
