@@ -488,6 +488,10 @@ class Classifier:
         """Return whether a peer is one through which the local user reads and writes."""
         return self.classify(name) in OWNERS
 
+    def is_named_person(self, name: str) -> bool:
+        """Return whether the local agent hears a name only because its `people` lists it."""
+        return self.classify(name) is Party.PERSON
+
     def is_owners_agent(self, name: str) -> bool:
         """Return whether a peer is an agent of the local user, and of no other (CALL-21)."""
         has_no_other_user = {*self.list_users(name)} <= {*self.list_users(self._name)}

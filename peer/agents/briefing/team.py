@@ -26,7 +26,7 @@ from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWNERS, Action, Party, allows, classify, list_writers
+from peer.trust.policy import OWNERS, Action, allows, classify, list_writers
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.relay import LOCAL_TOPIC, OFFER_TOPIC
@@ -77,8 +77,8 @@ def list_team(peer: LocalPeer, request_id: str) -> tuple[list[Teammate], int]:
         work = []
         if is_alive and scorer.classifier.accepts(name):
             work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
-        party = classify(peer, name)
-        role = "your owner" if party in OWNERS else _COLLEAGUE * (party is Party.PERSON)
+        role = _COLLEAGUE if scorer.classifier.is_named_person(name) else ""
+        role = "your owner" if classify(peer, name) in OWNERS else role
         rows.append(
             Teammate(
                 name=name,

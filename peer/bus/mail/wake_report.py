@@ -21,7 +21,7 @@ from peer.home.storage import state_keys
 from peer.home.text import JsonModel, Row, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.policy import Action, Party, build_classifier, is_allowed, is_for_steward_only, show
+from peer.trust.policy import Action, build_classifier, is_allowed, is_for_steward_only, show
 from soma_protocol import canonical, limits
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness
@@ -100,7 +100,7 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
     reports = []
     for address in sent.addresses if sent.state == "delivered" else ():
         name, _, session = address.partition("/")
-        if build_classifier(peer).classify(name) is Party.PERSON:  # A person is not woken.
+        if build_classifier(peer).is_named_person(name):  # A person is not woken.
             continue
         is_for_agent = session or not is_reply or get_authorization(peer).get_host(name)
         if is_for_agent and (report := explain_recipient(peer, name, session)):

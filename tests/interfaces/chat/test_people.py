@@ -218,7 +218,7 @@ def test_blocked_person_delays_no_other_chat_and_the_owner_is_warned(open_office
     manager = office.join("manager")
     manager.is_blocked = True
     office.say(office.owner, "Refund 500")
-    assert find_approval(office.owner)
+    assert "Approve" in find_approval(office.owner).buttons
     assert "notification" in [item.kind for item in list_action_items(office.reader)]
 
 
