@@ -15,7 +15,7 @@ from peer import Peer, Turn
 from peer.agents import hosting
 from peer.agents.definition import engine_keys
 from peer.agents.definition.config import AgentConfig, load_agent_config
-from peer.agents.proposals import definitions
+from peer.agents.plan_description import describe_plan
 from peer.agents.turn import run_turn_in_process
 from peer.bus.mail.approvals import build_decision, decide_shown_approval
 from peer.interfaces.operations.agent.propose import propose
@@ -104,7 +104,7 @@ def test_approval_shows_the_grants_of_agent_add_and_puts_them_into_effect(office
         assert "peer agent secret clerk SHOP" in text
     assert not office.server(*ADD, "clerk", "--yes", "--json").json["changed"]
     plan = hosting.plan_agent(office.host, "clerk", None, {})
-    assert all(line in approval.text for line in definitions.describe_plan(office.host, plan))
+    assert all(line in approval.text for line in describe_plan(office.host, plan))
 
 
 @pytest.mark.parametrize("machine", ["host", "kay"])
@@ -289,7 +289,7 @@ def test_path_alone_shows_the_syntax_and_the_present_file(office: Office) -> Non
     assert list_pending(office.host) == []
 
 
-def test_only_the_owners_own_words_allow_a_proposal(make_chat: Callable) -> None:
+def test_only_the_owners_own_words_allow_a_proposal(make_chat: Callable[..., Any]) -> None:
     """PROPOSE-4."""
     outcomes: list[bool] = []
 
