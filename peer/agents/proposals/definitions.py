@@ -43,10 +43,12 @@ from peer.home.secret_files import load_connection_secrets
 from peer.platform.untrusted_files import replace_untrusted_file
 from peer.trust.approvals.presentation import escape_line
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.people import load_people
 from soma_protocol import limits, names
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
+MAX_AGENTS_FOR_CHAT = 10  # Each has a budget of its own, which a stolen phone could spend.
 _AGENTS_FOLDER = "agents"
 _INSTRUCTIONS_FILE = "AGENTS.md"
 _USAGE = f"""\
@@ -166,12 +168,22 @@ def _plan_new_agent(host: LocalPeer, name: str, edit: Edit) -> tuple[AgentPlan, 
     # A former member's name would bring its mail, and replace its copies.
     if plan.previous is not None or get_authorization(host).find_member(name):
         raise UsageError(f"the name {name} is or was in use", "choose another")
+    if name in _list_colleagues(host, name):
+        raise UsageError(f"{name} is the name of a colleague", "choose another")
     files = {DEFINITION_FILE: definition.after, _INSTRUCTIONS_FILE: _get_instructions(edit)}
     _require_unused(plan.config.directory, files)
     instructions = Edit(_INSTRUCTIONS_FILE, edit.instructions, "")
     if not os.path.lexists(os.path.join(plan.config.directory, _INSTRUCTIONS_FILE)):
         check_edit(plan.config, instructions)
     return plan, f"{definition.diff}\n\n{edit_content('', instructions).diff}"
+
+
+def _list_colleagues(host: LocalPeer, new_name: str) -> Iterator[str]:
+    """Yield the names that are invited to the chat, or that a local agent lists as people."""
+    yield from (name for name, person in load_people(host).items() if person.state != "removed")
+    for other in load_other_agents(host, new_name).values():
+        yield from other.people
+        yield from (name for connection in other.connections for name in connection.approvers)
 
 
 def _require_unused(directory: str, files: Mapping[str, str]) -> None:
@@ -198,6 +210,8 @@ def _list_new_agent_keys(plan: AgentPlan, proposer: AgentConfig) -> list[str]:
         engines = (choose_default_engine(host),)
     keys = list_terminal_keys(AgentConfig(directory=config.directory, engines=engines), config)
     others = load_other_agents(host, plan.name).items()
+    if len(others) >= MAX_AGENTS_FOR_CHAT:
+        keys.append(f"more than {MAX_AGENTS_FOR_CHAT} agents on {host.name}")
     # Its name alone would give it the use of those agents' rights.
     return keys + [
         f"{name}.accept_from" for name, other in others if plan.name in other.accept_from

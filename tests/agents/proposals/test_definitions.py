@@ -18,6 +18,7 @@ from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.agents.plan_description import describe_plan
 from peer.agents.turn import run_turn_in_process
 from peer.bus.mail.approvals import build_decision, decide_shown_approval
+from peer.interfaces.chat.invitations import create_code, invite_person
 from peer.interfaces.operations.agent.propose import propose
 from peer.trust.approvals.decisions import decide, list_pending
 from peer.trust.approvals.store import Approval
@@ -278,6 +279,34 @@ def test_new_agent_with_any_grant_needs_a_terminal(office: Office) -> None:
     texts = [ROLE, 'run = "id"', "sandbox = false", 'engine = "codex"', "budget = 6"]
     for number, text in enumerate(texts):
         assert office.propose(text, f"agents/a{number}", instructions="Go.").needs_terminal, text
+
+
+def test_new_agent_cannot_take_the_name_of_a_colleague(office: Office) -> None:
+    """PROPOSE-5."""
+    path = office.directory / FILE
+    text = f'people = ["cleaner"]\n{path.read_text()}\n{CONNECTION}approvers = ["manager"]\n'
+    path.write_text(text.replace("${SHOP}", "none"))
+    office.server(*ADD, "clerk", "--yes")
+    invite_person(office.host, "gardener", create_code(office.host))
+    office.refuse(*((f"agents/{name}", ROLE, "Go.") for name in ("cleaner", "manager", "gardener")))
+
+
+def test_chat_cannot_add_agents_without_end(
+    office: Office, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PROPOSE-6."""
+    monkeypatch.setattr(definitions, "MAX_AGENTS_FOR_CHAT", 2)
+    for name in ("first", "second"):
+        office.propose(ROLE, f"agents/{name}", instructions="Go.")
+    first, second = (build_decision(each, approve=True) for each in list_pending(office.host))
+    decide_shown_approval(office.host, "server", first, lambda: None)
+    with pytest.raises(UsageError):
+        decide_shown_approval(office.host, "server", second, lambda: None)
+    office.tick()
+    [approval] = list_pending(office.host)
+    assert approval.needs_terminal
+    decide(office.host, approval, approve=True)
+    assert list_pending(office.host) == []
 
 
 def test_path_alone_shows_the_syntax_and_the_present_file(office: Office) -> None:
