@@ -25,6 +25,7 @@ from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.agents.workspace.store import PROPOSAL
 from peer.bus.mail.message import FYI_PRIORITY
+from peer.bus.mail.recipients import is_in_chat
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
@@ -33,6 +34,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.members import is_users_machine
+from peer.trust.policy import build_classifier
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.messages import Answer, Body, Completion, Note, build_item
@@ -53,7 +55,7 @@ class Reader(NamedTuple):
     """The peer that waits for a turn's final text.
 
     Attributes:
-        address: Its full address.
+        address: Its full address, or the name of an invited person who waits for a reminder.
         request: Its message, or None if it waits for a routine or a reminder.
         is_person: Whether a person reads it, who also gets the text of a turn that must continue.
         routine: The name of that routine or reminder.
@@ -87,14 +89,22 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
     for cause in requests:
         if cause.reports_to_owner:
             owner, first = find_owner(peer), find_message(peer, cause.request_id)
-            thread = first.thread if first and first.sender == owner else None
-            return Reader(owner, routine=cause.routine, thread=thread)
+            address = first.sender if first and _is_from_colleague(peer, first) else owner
+            thread = first.thread if first and first.sender == address else None
+            return Reader(address, routine=cause.routine, thread=thread)
     for message in reversed(messages):
         head = load_readable_head(message)
         is_request = head and message.audience != ALL and not causes.is_passive(message, head)
         if is_request and causes.get_authority(peer, message) == "owner":
             return Reader(_find_return_address(peer, message), message)
     return None
+
+
+def _is_from_colleague(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether one of an agent's `people` has written a message, and can still be reached."""
+    if message.agent or not build_classifier(peer).is_named_person(message.sender):
+        return False
+    return not message.from_person or is_in_chat(peer, message.from_person)
 
 
 def _find_return_address(peer: LocalPeer, message: StoredMessage) -> str:

@@ -43,6 +43,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count, format_insight_age, format_usd, one_line, truncate
 from peer.home.untrusted import quote_request, quote_untrusted
+from peer.trust.policy import build_classifier
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
@@ -249,7 +250,8 @@ def format_briefing(
             lines.append(f"({omitted} more are not shown)")
         if lines:
             parts.append("\n".join([f"# {title}", *lines]))
-    return "\n\n".join([*parts, f"{_describe_reader(briefing, config.command)}\n{_CLOSING}"]) + "\n"
+    reader = _describe_reader(peer, briefing, config.command)
+    return "\n\n".join([*parts, f"{reader}\n{_CLOSING}"]) + "\n"
 
 
 def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
@@ -278,7 +280,7 @@ def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:
     )
 
 
-def _describe_reader(briefing: TurnBriefing, command: str) -> str:
+def _describe_reader(peer: LocalPeer, briefing: TurnBriefing, command: str) -> str:
     # OpenClaw takes NO_REPLY for a missing answer: it asks the model again, and then fails.
     silence = HEARTBEAT_OK if "openclaw" in command.lower() else NO_REPLY
     if not briefing.reader:
@@ -290,8 +292,9 @@ def _describe_reader(briefing: TurnBriefing, command: str) -> str:
             f"Your final text is sent to {briefing.reader} as the answer. If you ask others first, "
             f"your continuation gives the answer. After a complete reply, write only {silence}."
         )
+    title = "" if build_classifier(peer).is_named_person(briefing.reader) else "your owner, "
     return (
-        f"Your final text is sent to your owner, {briefing.reader}. If you have nothing to tell "
+        f"Your final text is sent to {title}{briefing.reader}. If you have nothing to tell "
         f"them, write only {silence}."
     )
 

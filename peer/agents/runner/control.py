@@ -180,7 +180,7 @@ def _send_notice(agent: LocalPeer, request_id: str, message: StoredMessage) -> N
     verdict = evaluate_policy(agent, Note.kind, message.author).verdict
     if is_owed and verdict not in ("approve", "forbidden"):
         notice = Note(text="This request was cancelled.", is_cancellation=True)
-        report = prepare_report(agent, request_id, message.author)
+        report = prepare_report(agent, request_id, message.sender)
         queue_reply(agent, message, notice, actions=report.build_list())
         report.record(agent)
 
@@ -188,7 +188,7 @@ def _send_notice(agent: LocalPeer, request_id: str, message: StoredMessage) -> N
 def _report_remaining_calls(agent: LocalPeer, request_id: str) -> None:
     """Tell the requester and the owner of the changes that no message has listed (CALL-22)."""
     if first := find_message(agent, request_id):
-        if prepare_report(agent, request_id, first.author).has_changes:
+        if prepare_report(agent, request_id, first.sender).has_changes:
             _send_notice(agent, request_id, first)
         is_child = first.kind == Question.kind and first.audience != ALL
         if is_child and build_classifier(agent).is_owners_agent(first.author):

@@ -138,7 +138,7 @@ def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[str, int, str] | None
     request = peer.home[TurnStore].find_request(cause.request_id)
     if message is None or request is None or message.kind == "question":
         return None
-    return message.author, request.priority, "" if request.id == message.id else request.id
+    return message.sender, request.priority, "" if request.id == message.id else request.id
 
 
 def _select_outcomes(peer: LocalPeer, cause: Cause) -> list[Cause]:

@@ -604,7 +604,7 @@ def _find_subject(
         return approval
     approver = person if is_own else _find_approver(peer, approval, machine)
     invitation = load_people(peer).get(person)
-    if approver not in approval.approvers or (invitation and invitation.state == "removed"):
+    if approver not in approval.approvers or (invitation and invitation.state != "joined"):
         return None
     return replace(approval, decided_by=approver)
 

@@ -17,7 +17,7 @@ from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.governance.authorization import Authorization
+from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import limits, names
@@ -180,21 +180,29 @@ def _resolve_person(
 ) -> Recipient | None:
     """Return the invited person who is meant, or None. The sender's machine delivers to them."""
     host = peer.full_address(authorization.get_host(peer.name) or peer.name)
+    if host == peer.address:  # Invited people write only to agents, so any such claim is false.
+        return None
     name = parent.from_person if parent and not parent.is_local else ""
     if parent and name and text in (parent.author, name):
         is_member = authorization.admits(parent.author)  # Another machine may read the bot now.
         return Recipient(parent.author if is_member else host, person=name)
-    if host == peer.address or authorization.find_member(text):
-        return None
     if text not in list_named_people(peer.home):
         return None
+    if is_in_chat(peer, text):  # A member may have been given their name since they joined.
+        return Recipient(host, person=text)
+    if authorization.find_member(text):
+        return None
+    remedy = f"the owner can invite them with `peer channel invite {text}`"
+    raise NotFoundError(f"{text} is not in the chat, so nothing was sent", remedy)
+
+
+def is_in_chat(agent: LocalPeer, name: str) -> bool:
+    """Return whether an agent's machine knows a name as that of a person who uses the bot."""
     from peer.trust.people import list_joined  # Few messages need it.
 
-    with open_home_peer(peer, host) as opened:
-        if opened is None or all(person.name != text for person in list_joined(opened)):
-            remedy = f"the owner can invite them with `peer channel invite {text}`"
-            raise NotFoundError(f"{text} is not in the chat, so nothing was sent", remedy)
-    return Recipient(host, person=text)
+    host = agent.full_address(get_authorization(agent).get_host(agent.name) or agent.name)
+    with open_home_peer(agent, host) as opened:
+        return opened is not None and any(person.name == name for person in list_joined(opened))
 
 
 def _validate_session_name(text: str) -> str:

@@ -1,0 +1,132 @@
+"""A colleague is never taken for the owner, for another colleague, or for a member."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+
+import pytest
+
+from peer import CallPendingError, Peer, Turn
+from peer.bus.mail.approvals import build_decision
+from peer.bus.mail.send import send_items
+from peer.interfaces.chat.invitations import remove_person
+from peer.trust.approvals.decisions import list_pending
+from soma_protocol import HOUR_MS
+from soma_protocol.messages import Note
+from tests.support.colleagues import DEFINITION, Office, open_office, serve
+
+__all__ = ["open_office"]
+pytestmark = pytest.mark.costly
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"), [("", [1, 0]), ("unlisted", [0, 1]), ("removed", [0, 0])]
+)
+def test_reminder_goes_to_the_colleague_who_asked_while_they_have_access(
+    open_office, change: str, expected: list[int]
+) -> None:
+    """PEOPLE-7."""
+
+    def remind(turn: Turn) -> str:
+        if not turn.messages:
+            return "Bring the linen."
+        turn.add_routine("Mention the linen.", at="2h")
+        return "Noted."
+
+    office: Office = open_office(is_remote=True)
+    office.function = remind
+    cleaner = office.join("cleaner")
+    office.say(cleaner, "Remind me of the linen.")
+    if change == "removed":
+        remove_person(office.reader, "cleaner")
+    elif change == "unlisted":
+        office.define(DEFINITION.replace(', "cleaner"', ""))
+    office.run(1)
+    office.shop.clock.advance(2 * HOUR_MS + 60_000)
+    office.run()
+    counts = [sum("Bring the" in text for text in each.texts) for each in (cleaner, office.owner)]
+    assert counts == expected
+
+
+def test_cancellation_by_a_colleague_reports_the_arguments_only_to_the_owner(open_office) -> None:
+    """CALL-22."""
+
+    def refund(turn: Turn) -> str:
+        turn.call("shop", "POST", "/notes", data={"code": "CONFIDENTIAL"})
+        with suppress(CallPendingError):
+            turn.call("shop", "POST", "/refunds", data={"code": "CONFIDENTIAL"})
+        return ""
+
+    office: Office = open_office()
+    office.define(f'{DEFINITION}allow = ["POST /notes"]\n')
+    office.function = refund
+    cleaner = office.join("cleaner")
+    office.say(cleaner, "Refund it.")
+    [listing] = office.say(cleaner, "/requests")
+    assert "CONFIDENTIAL" not in listing.text
+    count = len(office.owner.messages)
+    office.say(cleaner, f"/requests cancel {listing.text[:8]}")
+    assert any("/notes" in text for text in cleaner.texts)
+    assert not any("CONFIDENTIAL" in text for text in cleaner.texts)
+    assert any("/notes" in text for text in office.owner.texts[count:])
+
+
+def test_notes_of_the_owner_and_of_a_colleague_get_separate_turns(open_office) -> None:
+    """PEOPLE-2."""
+    office: Office = open_office()
+    senders = []
+
+    def record(turn: Turn) -> str:
+        senders.append([message.sender for message in turn.messages])
+        return serve(turn)
+
+    office.function = record
+    for person in ("", "cleaner"):
+        send_items(office.shop.host, ["clerk"], [Note(text="Hello.")], from_person=person)
+    office.run()
+    assert senders == [["server"], ["cleaner"]]
+
+
+def test_decision_of_a_removed_colleague_stays_void_after_a_new_invitation(open_office) -> None:
+    """PEOPLE-6."""
+    office: Office = open_office()
+    office.join("manager")
+    office.say(office.owner, "Refund 500")
+    [approval] = list_pending(office.shop.host)
+    remove_person(office.shop.host, "manager")
+    office.invite("manager")
+    decision = build_decision(approval, approve=True)
+    send_items(office.shop.kay, ["server"], [decision], from_person="manager")
+    office.run()
+    assert office.bodies == []
+
+
+def test_reply_to_a_guest_who_claims_a_colleagues_name_reaches_only_the_guest(open_office) -> None:
+    """PEOPLE-3."""
+    office: Office = open_office()
+    manager = office.join("manager")
+    machine = office.shop.laptop.invite("guest")
+    guest = office.shop.open(machine, "guest")
+    with closing(guest.home):
+        office.others.append(guest)
+        office.run(1)
+        sent = send_items(guest, ["server"], [Note(text="The code?")], from_person="manager")
+        office.run(2)
+        Peer.from_local(office.shop.host).reply(sent.ids[0], "I will not tell you.")
+        office.run(2)
+        assert not any("not tell" in text for text in manager.texts)
+        assert any("not tell" in each["text"] for each in machine("inbox", "--json").json)
+
+
+def test_member_that_takes_a_colleagues_name_gets_none_of_their_mail(open_office) -> None:
+    """PEOPLE-3."""
+    office: Office = open_office()
+    cleaner = office.join("cleaner")
+    machine = office.shop.laptop.invite("cleaner")
+    member = office.shop.open(machine, "cleaner")
+    with closing(member.home):
+        office.others.append(member)
+        office.run(1)
+        office.say(office.owner, "Tell cleaner")
+        assert any("arrive early" in text for text in cleaner.texts)
+        assert machine("inbox", "--json").json == []
