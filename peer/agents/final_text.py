@@ -25,7 +25,7 @@ from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.agents.workspace.store import PROPOSAL
 from peer.bus.mail.message import FYI_PRIORITY
-from peer.bus.mail.recipients import is_in_chat
+from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
@@ -104,7 +104,7 @@ def _is_from_colleague(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether one of an agent's `people` has written a message, and can still be reached."""
     if message.agent or not build_classifier(peer).is_named_person(message.sender):
         return False
-    return not message.from_person or is_in_chat(peer, message.from_person)
+    return not message.from_person or find_person_state(peer, message.from_person) == "joined"
 
 
 def _find_return_address(peer: LocalPeer, message: StoredMessage) -> str:

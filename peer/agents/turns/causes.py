@@ -14,6 +14,7 @@ from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.bus.mail.message import FYI_PRIORITY
+from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -262,6 +263,8 @@ def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
     message = find_message(peer, cause.subject)
     if message is None or not find_allowed_ids(peer, Action.WAKE, [message]):
         return True
+    if message.from_person and find_person_state(peer, message.from_person) == "removed":
+        return True  # The removal could not cancel a request that was still on its way.
     for hooks in list_hooks(TurnHooks):
         if message.kind in hooks.item_kinds:
             return not cause.is_served and hooks.is_stale(peer, message)

@@ -188,7 +188,7 @@ def _resolve_person(
         return Recipient(parent.author if is_member else host, person=name)
     if text not in list_named_people(peer.home):
         return None
-    if is_in_chat(peer, text):  # A member may have been given their name since they joined.
+    if find_person_state(peer, text) == "joined":  # A member may since have got their name too.
         return Recipient(host, person=text)
     if authorization.find_member(text):
         return None
@@ -196,13 +196,14 @@ def _resolve_person(
     raise NotFoundError(f"{text} is not in the chat, so nothing was sent", remedy)
 
 
-def is_in_chat(agent: LocalPeer, name: str) -> bool:
-    """Return whether an agent's machine knows a name as that of a person who uses the bot."""
-    from peer.trust.people import list_joined  # Few messages need it.
+def find_person_state(agent: LocalPeer, name: str) -> str:
+    """Return an invited person's state as an agent's machine knows it. It is empty if unknown."""
+    from peer.trust.people import load_people  # Few messages need it.
 
     host = agent.full_address(get_authorization(agent).get_host(agent.name) or agent.name)
     with open_home_peer(agent, host) as opened:
-        return opened is not None and any(person.name == name for person in list_joined(opened))
+        person = load_people(opened).get(name) if opened else None
+    return person.state if person else ""
 
 
 def _validate_session_name(text: str) -> str:

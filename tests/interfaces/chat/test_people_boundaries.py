@@ -130,3 +130,15 @@ def test_member_that_takes_a_colleagues_name_gets_none_of_their_mail(open_office
         office.say(office.owner, "Tell cleaner")
         assert any("arrive early" in text for text in cleaner.texts)
         assert machine("inbox", "--json").json == []
+
+
+def test_request_that_is_on_its_way_at_a_removal_starts_no_turn(open_office) -> None:
+    """PEOPLE-6."""
+    office: Office = open_office(is_remote=True)
+    office.define(f'{DEFINITION}allow = ["POST /refunds"]\n')
+    cleaner = office.join("cleaner")
+    remove_person(office.shop.host, "cleaner")
+    cleaner.type("Refund 20")  # The bot's machine reads this before it learns of the removal.
+    office.run()
+    assert office.bodies == []
+    assert all(state == "cancelled" for _, state in office.list_requests())
