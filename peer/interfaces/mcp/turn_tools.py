@@ -17,7 +17,8 @@ from peer.agents.briefing.models import decode_briefing
 from peer.agents.files import save_to_inputs
 from peer.agents.turn import Turn
 from peer.bus.mail.exports import name_readers
-from peer.bus.mail.send import Sent, add_local_topic
+from peer.bus.mail.knowledge_bodies import add_local_topic
+from peer.bus.mail.send import Sent
 from peer.home.agent_facts import exports_insights
 from peer.home.caller import get_turn_path
 from peer.home.text import format_insight_age, one_line

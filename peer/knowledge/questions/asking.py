@@ -9,14 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from peer.bus.mail.send import (
-    ItemOptions,
-    Sent,
-    add_local_topic,
-    build_message_body,
-    compose_item,
-    send_items,
-)
+from peer.bus.mail.knowledge_bodies import add_local_topic
+from peer.bus.mail.send import ItemOptions, Sent, build_message_body, compose_item, send_items
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode

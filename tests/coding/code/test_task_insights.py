@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.bus.mail.knowledge_bodies import build_insight
 from peer.bus.mail.replies import retract_item
-from peer.bus.mail.send import build_insight, send_items
+from peer.bus.mail.send import send_items
 from peer.coding.delegation.insights import TaskInsights
 from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.bus.mail.send import build_insight, send_items
+from peer.bus.mail.knowledge_bodies import build_insight
+from peer.bus.mail.send import send_items
 from peer.coding.code.git.task_commits import clean_message
 from peer.coding.code.workspace.checks import identify_permissions
 from peer.coding.delegation.tools.agent_tools import TaskSearch

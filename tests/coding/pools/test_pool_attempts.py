@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.bus.mail.send import build_insight, send_items
+from peer.bus.mail.knowledge_bodies import build_insight
+from peer.bus.mail.send import send_items
 from peer.coding.pools.pool_worker import check_lease, join_pool, leave_pool
 from peer.coding.pools.worker import shutdown
 from peer.coding.tasks.policy.user_review import find_missing_review

@@ -8,7 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from peer.bus.delivery.spending import list_usage_by_member
-from peer.bus.mail.send import build_insight, send_items
+from peer.bus.mail.knowledge_bodies import build_insight
+from peer.bus.mail.send import send_items
 from peer.bus.mail.updates import send_update
 from peer.coding.pools.insights import select_pool_insights
 from peer.coding.pools.pool_worker import check_lease, leave_pool

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.bus.mail.send import build_dispute, build_insight, send_items
+from peer.bus.mail.knowledge_bodies import build_dispute, build_insight
+from peer.bus.mail.send import send_items
 from peer.coding.tasks.dispatch import assign
 from peer.coding.tasks.equipment.skill_approval import approve_skill, withdraw_skill
 from peer.coding.tasks.lifecycle.methods import find_skill, list_skills

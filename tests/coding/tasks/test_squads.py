@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.bus.mail.send import build_insight, send_items
+from peer.bus.mail.knowledge_bodies import build_insight
+from peer.bus.mail.send import send_items
 from peer.coding.tasks.dispatch import assign
 from peer.coding.tasks.dispatch.select_engine import select_engine
 from peer.coding.tasks.lifecycle.context_files import collect_context_files

@@ -15,7 +15,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.bus.mail.send import add_local_topic
+from peer.bus.mail.knowledge_bodies import add_local_topic
 from peer.coding.lessons.learning import REQUEST_PREFIX
 from peer.coding.lessons.learning.failures import is_retry
 from peer.coding.lessons.storage.lesson_cues import LessonCue, LessonCueStore

@@ -21,12 +21,13 @@ from collections.abc import Iterator
 from functools import cache
 
 from peer.bus.delivery import key_state
+from peer.bus.mail.knowledge_bodies import build_insight
 from peer.bus.mail.publication import (
     flush_feed,
     queue_publication,
     withdraw_insight,
 )
-from peer.bus.mail.send import build_insight, check_may_send
+from peer.bus.mail.send import check_may_send
 from peer.coding.lessons.markdown import files
 from peer.coding.lessons.markdown.exporting import (
     GENERATOR,

@@ -9,8 +9,9 @@ from typing import Annotated
 
 from peer.bus.mail.cancel import Cancelled
 from peer.bus.mail.exports import list_linked_clusters
+from peer.bus.mail.knowledge_bodies import build_dispute, build_insight
 from peer.bus.mail.replies import resolve_opinion_target, retract_item
-from peer.bus.mail.send import Sent, build_dispute, build_insight, send_items
+from peer.bus.mail.send import Sent, send_items
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
