@@ -280,7 +280,8 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             status = launcher.describe_agent(agent)
             member = get_authorization(peer).find_member(name)
             if not (member and member.active and member.get_key_state(agent.identity.key)):
-                status = replace(status, state="joining", reason="it is not admitted")
+                reason = f"it is not admitted; a steward must run `peer member admit {name}`"
+                status = replace(status, state="joining", reason=reason)
             elif problems := agent.home.problems.list_open("paused"):
                 status = replace(status, state="paused", reason=show(peer, problems[0].text))
             elif status.state == "busy" and launcher.find_dead_turn(agent):

@@ -53,7 +53,7 @@ from peer.trust.members import (
     is_stolen_key,
     is_unowned,
 )
-from peer.trust.people import Person, list_joined, load_changes, save_changes
+from peer.trust.people import Person, list_joined, load_people_entries, save_people_entries
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError, UsageError
@@ -170,7 +170,7 @@ def receive_state(peer: LocalPeer, item: Item, audience: str) -> str | None:
     state.put(NOTIFIER_SIGNER[author], signer)
     state.put(NOTIFIER_UPDATES, state.get(NOTIFIER_UPDATES) + 1)
     if (received := _load_state(peer, author)) and is_own_machine(peer, author):
-        save_changes(peer, author, signer, received.people)
+        save_people_entries(peer, author, signer, received.people)
     targets = _identify_all_targets(peer)
     delete_progress(peer, previous_targets - targets)
     start_people(peer)
@@ -196,7 +196,7 @@ def publish_state(peer: LocalPeer, *, lacks_standby: bool | None = None) -> list
             _read_targets(peer, previous),
             epoch=empty.epoch,
             silences=list_reported_silences(peer),
-            people=load_changes(peer, peer.address),
+            people=load_people_entries(peer, peer.address),
             lacks_standby=previous.lacks_standby if lacks_standby is None else lacks_standby,
         )
         state = replace(state, targets=_list_served_targets(peer, state))

@@ -34,6 +34,7 @@ from peer.home.validation import validate_text
 from peer.service.tick.agents import tick_agent, tick_unattended_agents
 from peer.service.tick.receiving import receive_only
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.people import load_people
 from peer.trust.policy import list_own_machines
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError, SomaError
@@ -73,7 +74,9 @@ def list_conversation(
             session_mail.add(message.id)
         else:
             times[message.id] = max(message.at, times.get(message.re, ""))
-    messages = [message for message in by_id.values() if message.id in times]
+    invitation = load_people(host).get(person) if person else None
+    since = format_timestamp(invitation.invited_at) if invitation else ""  # A name can be reused.
+    messages = [each for each in by_id.values() if each.id in times and each.at >= since]
     return sorted(messages, key=lambda message: times[message.id])[-limit:]
 
 
@@ -81,6 +84,7 @@ def list_agents_naming(host: LocalPeer, person: str, *, as_approver: bool = Fals
     """Return the owner's agents that list a person in `people`, or else in any `approvers`."""
     names = []
     for name in sorted(list_own_agents(host)):
+        # An agent without readable records here is left out, so no person reaches it.
         with suppress(SomaError), open_agent_records(host, name) as agent:
             config = load_agent_config(agent.home) if agent else None
             lists = [each.approvers for each in config.connections] if config else []

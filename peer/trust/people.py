@@ -57,7 +57,7 @@ class Person:
 def load_people(host: LocalPeer) -> dict[str, Person]:
     """Return the people of a machine's owner by name, including the removed ones."""
     authors = host.home.state.list_suffixes(state_keys.PEOPLE)
-    return _merge(person for author in authors for person in load_changes(host, author))
+    return _merge(person for author in authors for person in load_people_entries(host, author))
 
 
 def list_joined(host: LocalPeer, service: str = "") -> list[Person]:
@@ -66,12 +66,12 @@ def list_joined(host: LocalPeer, service: str = "") -> list[Person]:
     return [each for each in people if each.state == "joined" and service in ("", each.service)]
 
 
-def load_changes(host: LocalPeer, author: str) -> tuple[Person, ...]:
+def load_people_entries(host: LocalPeer, author: str) -> tuple[Person, ...]:
     """Return the valid entries of the machine with a full address, as far as they have arrived."""
     return tuple(_load_entries(host, author))
 
 
-def save_changes(host: LocalPeer, author: str, key: str, people: Iterable[Person]) -> None:
+def save_people_entries(host: LocalPeer, author: str, key: str, people: Iterable[Person]) -> None:
     """Merge entries into the list of one of the owner's machines. Requires a transaction.
 
     Args:

@@ -537,6 +537,8 @@ def _format_connections(connections: Sequence[Connection]) -> Iterator[str]:
         yield f"{connection.name}: {kind}.{f' Free to read: {free}.' if free else ''}"
         for rule in connection.allow:
             yield f"Allowed without approval: {truncate(describe_rule(rule), _RULE_CHARS)}."
+        if connection.approvers:
+            yield f"Its held calls can also be approved by {', '.join(connection.approvers)}."
         if connection.description:
             yield quote_request(connection.description)
 
@@ -545,7 +547,7 @@ def _format_held_calls(briefing: TurnBriefing, config: AgentConfig) -> Iterator[
     if briefing.held_calls:
         means = "withdraw_call" if config.engines else "peer call --withdraw ID"
         yield (
-            "These wait for your owner, so do not make them again. If one is no longer right, "
+            "These wait for approval, so do not make them again. If one is no longer right, "
             f"first withdraw it with {means}. You are serving request {briefing.request[:8]}."
         )
     yield from map(_format_held_call, briefing.held_calls)

@@ -22,7 +22,7 @@ from peer.agents.connections.kept_servers import find_request_id, list_server_no
 from peer.agents.connections.mail.holds import find_unconfirmed_mail, list_mail_notes
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.paths import normalize_call
-from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection, format_target
+from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection
 from peer.agents.connections.results import require_connection
 from peer.agents.connections.states import (
     MAX_HELD_CHARS,
@@ -184,23 +184,24 @@ def decide_call(
 
 
 def _report_decision(agent: LocalPeer, approval_id: str, call: StoredCall) -> None:
-    """Queue a note for the owner and each approver, except the one who has decided (PEOPLE-5)."""
+    """Queue a note for the owner and each approver, except the decider (PEOPLE-5)."""
     connection = find_connection(agent, call.connection)
     if connection is None or not connection.approvers:
         return
-    target = one_line(f"{format_target(call.call)} on {call.connection}", _TITLE_CHARS)
+    reported = describe_call(agent, call)
+    target = f"{reported.call} on {call.connection} {reported.arguments or ''}".rstrip()
     text = f"{approval_id} needs no decision any more: it was {call.decision}.\n{target}"
     note = Note(text=text + (f"\nCorrected: {call.corrected_fields}" * bool(call.corrected_fields)))
     authorization = get_authorization(agent)
     for name in sorted({THE_OWNER, *connection.approvers} - {call.decided_by}):
         if name == THE_OWNER:
-            send_update(agent, find_owner(agent), note)
+            send_update(agent, find_owner(agent), note, priority=2)
         elif authorization.find_member(name) is None:
             host = agent.full_address(authorization.get_host(agent.name))
-            send_update(agent, host, note, to_person=name)
+            send_update(agent, host, note, priority=2, to_person=name)
         else:
             for machine in build_classifier(agent).list_machines_of(name)[:1]:
-                send_update(agent, agent.full_address(machine), note)
+                send_update(agent, agent.full_address(machine), note, priority=2)
 
 
 def _name_corrected_fields(connection: Connection, original: Call, corrected: Call) -> str:

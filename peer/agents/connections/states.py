@@ -53,10 +53,10 @@ _NOT_RESENT = (
 )
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
-    "held": "This machine has not made it, and it waits for the owner's approval",
+    "held": "This machine has not made it, and it waits for approval",
     "approved": "It is approved, and it is about to be made",
     "sending": "It is being made, and the reply has not come yet",
-    "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",
+    "unknown": "Its outcome is unknown, and a person decides whether it is sent again",
     "failed": "It has changed nothing, and can be made again",
     "denied": "It was denied by {decider}, so it was not made",
     "withdrawn": "It was withdrawn",

@@ -13,7 +13,7 @@ from peer.agents.hosting import AgentPlan, open_agent
 from peer.home import keys, lock
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import open_share, start_watchdog
-from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.storage.paths import Identity, get_home_root, list_identities
 from peer.membership.stewards.admission import admit_peer
 from peer.membership.stewards.signing import SigningSession
 from peer.membership.stewards.steward_keys import StewardKeys
@@ -24,6 +24,10 @@ from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaEr
 
 def admit_agent(host: LocalPeer, plan: AgentPlan) -> list[str]:
     """Admit a stored agent, and return the step that a person must take if that is not possible.
+
+    Args:
+        host: The agent's host.
+        plan: The plan that `store_agent` has carried out.
 
     Raises:
         ShareUnavailableError: The shared folder cannot be reached now.
@@ -46,16 +50,24 @@ def admit_agent(host: LocalPeer, plan: AgentPlan) -> list[str]:
     return []
 
 
+def needs_terminal_to_admit(host: LocalPeer) -> bool:
+    """Return whether the steward's key is elsewhere, or only a passphrase unlocks it."""
+    steward = _find_steward(host)
+    protection = keys.read_protection(steward[0]) if steward else None
+    return protection is None or (protection.has_passphrase and not protection.keychain_entry)
+
+
+def _find_steward(host: LocalPeer) -> tuple[str, Identity] | None:
+    stewards = list_identities(get_home_root(host.folder or ""), "stewards")
+    own = [entry for entry in stewards if entry[1].network == host.identity.network]
+    return min(own, key=lambda entry: entry[1].name != host.name, default=None)
+
+
 def _sign_admission(host: LocalPeer, name: str, fingerprint: str) -> None:
     home = get_home_root(host.folder or "")
-    stewards = [
-        (folder, identity)
-        for folder, identity in list_identities(home, "stewards")
-        if identity.network == host.identity.network
-    ]
-    if not stewards:
+    if (steward := _find_steward(host)) is None:
         raise HumanNeededError(f"the steward's key is not on {host.name}")
-    folder, identity = min(stewards, key=lambda entry: entry[1].name != host.name)
+    folder, identity = steward
     with lock.try_acquire(folder, lock.SIGNING_LOCK) as is_acquired:
         if not is_acquired or keys.has_next_key(folder):
             raise HumanNeededError("the steward's key is in use, or is being replaced")

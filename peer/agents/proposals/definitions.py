@@ -1,7 +1,7 @@
 """Check a proposed `agent.toml` or new agent, describe its grants, and put it into effect.
 
 The steps are those of `peer agent add`. Planning is slow, so its result is stored as a `Review`,
-which is what the owner approves. It is made again before anything is written, and must then be the
+which the owner approves. It is made again before anything is written, and must then be the
 same (PROPOSE-5, PROPOSE-7).
 
 A new agent consists of its `agent.toml` and its `AGENTS.md`, in `~/agents/NAME`. The proposer
@@ -14,6 +14,7 @@ import hashlib
 import json
 import os
 import re
+import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
@@ -21,6 +22,7 @@ from typing import NamedTuple
 from peer.agents.connections.login_store import list_missing_logins
 from peer.agents.definition.config import AgentConfig, dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
+from peer.agents.definition.description import list_risks
 from peer.agents.definition.directory import (
     DEFINITION_FILE,
     find_pending_edit,
@@ -108,7 +110,8 @@ def hash_basis(host: LocalPeer, agent: LocalPeer) -> str:
     content = b""
     with suppress(UsageError, OSError):  # The review reports this.
         content = read_definition(config.directory)
-    return _hash_config(config, host.name.encode() + b"\n" + content)
+    context = " ".join([host.name, *sorted(load_connection_secrets(agent.folder or ""))])
+    return _hash_config(config, context.encode() + b"\n" + content)
 
 
 def _hash_config(config: AgentConfig | None, content: bytes = b"") -> str:
@@ -127,7 +130,7 @@ def review_definition(host: LocalPeer, agent: LocalPeer, edit: Edit) -> tuple[Ag
     check_text(edit)
     proposer = load_agent_config(agent.home)
     if name := get_new_name(edit.path):
-        plan, diff = _plan_new_agent(host, name, edit)
+        plan, diff = _plan_new_agent(host, name, edit, proposer)
         keys = _list_new_agent_keys(plan, proposer)
     else:
         change = edit_content(_read_present(host, agent), edit)
@@ -155,14 +158,16 @@ def _read_present(host: LocalPeer, agent: LocalPeer) -> str:
     return plan_agent(host, agent.name, None, {}).definition.content.decode()
 
 
-def _plan_new_agent(host: LocalPeer, name: str, edit: Edit) -> tuple[AgentPlan, str]:
+def _plan_new_agent(
+    host: LocalPeer, name: str, edit: Edit, proposer: AgentConfig
+) -> tuple[AgentPlan, str]:
     """Return the plan for a new agent, and the diff of its two files."""
     if not re.fullmatch(names.name_pattern, name) or len(name) > limits.name_chars_max:
         remedy = f"use up to {limits.name_chars_max} of a-z, 0-9 and -"
         raise UsageError("the name is invalid", remedy)
     if edit.old or not (edit.text.strip() and edit.instructions.strip()):
         raise UsageError("a new agent needs `text` and `instructions`, and has no `old`")
-    definition = edit_content("", Edit(DEFINITION_FILE, edit.text, ""))
+    definition = edit_content("", Edit(DEFINITION_FILE, _add_engine(edit.text, proposer), ""))
     directory = os.path.join(os.path.expanduser("~"), _AGENTS_FOLDER, name)
     plan = plan_agent(host, name, directory, {}, definition.after.encode())
     # A former member's name would bring its mail, and replace its copies.
@@ -176,6 +181,15 @@ def _plan_new_agent(host: LocalPeer, name: str, edit: Edit) -> tuple[AgentPlan, 
     if not os.path.lexists(os.path.join(plan.config.directory, _INSTRUCTIONS_FILE)):
         check_edit(plan.config, instructions)
     return plan, f"{definition.diff}\n\n{edit_content('', instructions).diff}"
+
+
+def _add_engine(text: str, proposer: AgentConfig) -> str:
+    """Give a definition without a runner its proposer's engines, which are known to work here."""
+    with suppress(tomllib.TOMLDecodeError):  # Planning reports that.
+        if proposer.engines and tomllib.loads(text).keys().isdisjoint(["engine", "run", "python"]):
+            first, *others = proposer.engines
+            return f"engine = {json.dumps([first, *others] if others else first)}\n{text}"
+    return text
 
 
 def _list_colleagues(host: LocalPeer, new_name: str) -> Iterator[str]:
@@ -226,20 +240,24 @@ def _describe_grants(plan: AgentPlan, proposer: AgentConfig) -> Iterator[str]:
     if previous is not None:
         unchanged = replace(plan, definition=replace(plan.definition, config=previous))
         _, *earlier = describe_plan(host, unchanged)
+    known_risks = [*list_risks(previous)] if previous else []
     risks = [*list_plan_risks(replace(plan, definition=replace(plan.definition, edited_keys=[])))]
     if previous is not None and proposer.has_sandbox and not plan.config.has_sandbox:
         risks.append("the agent may have written any file in its directory, and none is shown here")
     sections = {
         "New": [line for line in grants if line not in earlier],
         "No longer": [line for line in earlier if line not in grants],
-        "Warnings": risks,
-        "As before": [line for line in grants if line in earlier],
+        "Warnings": [line for line in risks if line not in known_risks],
     }
     yield _escape(heading)
     for title, lines in sections.items():
         if lines:
             yield f"{title}:"
             yield from (f"  * {_escape(line)}" for line in lines)
+    # One paragraph keeps the changes on a phone's screen.
+    if unchanged_lines := [line for line in (*grants, *risks) if line in (*earlier, *known_risks)]:
+        yield "As before:"
+        yield f"  {_escape('; '.join(unchanged_lines))}"
 
 
 def _escape(line: str) -> str:
@@ -247,7 +265,7 @@ def _escape(line: str) -> str:
 
 
 def list_remaining_steps(agent: LocalPeer, plan: AgentPlan) -> list[str]:
-    """Return the things that a plan's agent still lacks, each with its fix for a terminal."""
+    """Return the steps that a plan's agent still needs, each with its command for a terminal."""
     config = plan.config
     keys = config.list_missing_keys(load_connection_secrets(plan.folder))
     services = [connection for connection in config.connections if connection.oauth]

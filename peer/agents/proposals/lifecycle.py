@@ -27,6 +27,7 @@ from peer.agents.journal.replay import (
 )
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
 from peer.agents.proposals import definitions
+from peer.agents.proposals.admission import needs_terminal_to_admit
 from peer.agents.turns.requests import is_asked_by_owner
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.edits import Edit, check_edit, hash_content, plan_edit, read_content
@@ -102,8 +103,8 @@ def propose_change(
             return describe_proposal(store.select(id=entry.result or "")[0])
         unfinished = list_proposals(agent, "waiting", "approved")
         id = hash_arguments(PROPOSAL, [turn.id, arguments])
-        known = [*unfinished, *store.select(id=id)]
-        row = next((row for row in known if row.details["edit"] == arguments), None)
+        candidates = [*unfinished, *store.select(id=id)]
+        row = next((row for row in candidates if row.details["edit"] == arguments), None)
         if row is None:
             if failure:
                 raise failure
@@ -141,6 +142,8 @@ def _review(host: LocalPeer, agent: LocalPeer, edit: Edit) -> Row:
     basis = definitions.hash_basis(host, agent)
     plan, review = definitions.review_definition(host, agent, edit)
     steps = definitions.list_remaining_steps(agent, plan)
+    if plan.previous is None and needs_terminal_to_admit(host):
+        steps.append(f"{plan.name} works only once you have admitted it with the steward's key")
     return {"basis": basis, "review": review._asdict(), "steps": steps, "obstacle": ""}
 
 
@@ -252,10 +255,10 @@ def _save(agent: LocalPeer, row: Approval, state: str, reason: str = "", **detai
 def _build_approval(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approval:
     """Return the approval for a proposal, with its diff against the present file."""
     edit = Edit(*row.details["edit"])
-    diff, versions, obstacle, wish = row.text, [], "", "change its instructions"
+    diff, versions, obstacle, action = row.text, [], "", "change its instructions"
     if review := row.details.get("review"):
         name = definitions.get_new_name(edit.path)
-        wish = f"add the agent {name}" if name else f"change its {edit.path}"
+        action = f"add the agent {name}" if name else f"change its {edit.path}"
         diff, obstacle = review["text"], row.details["obstacle"]
         versions = [review, obstacle]
     else:
@@ -268,7 +271,7 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approva
         host,
         PROPOSAL,
         f"{agent.name}/{row.id}",
-        f"{agent.name} wants to {wish}",
+        f"{agent.name} wants to {action}",
         diff,
         content=[versions, row.details["failures"], load_salt(agent)],
         details={} if review else {"versions": versions},
@@ -276,8 +279,9 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, row: Approval) -> Approva
     )
     origin = f"proposed in turn {row.details['turn']}; see `peer agent log {agent.name}`"
     keys = get_terminal_keys(row)
-    limit = keys and f"because of {', '.join(keys)}, only a terminal can approve this"
-    notes = filter(None, [origin, row.reason, limit, *row.details.get("steps", ())])
+    limit = keys and f"it grants more than a chat can approve: {', '.join(keys)}"
+    steps = [f"after the approval: {step}" for step in row.details.get("steps", ())]
+    notes = filter(None, [origin, row.reason, limit, *steps])
     return replace(approval, notes=tuple(notes), obstacle=obstacle, needs_terminal=bool(keys))
 
 

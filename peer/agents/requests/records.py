@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.mail.threads import describe_author
-from peer.agents.connections.store import CALL, CallStore, StoredCall
+from peer.agents.connections.store import CALL, THE_OWNER, CallStore, StoredCall
 from peer.agents.journal.store import (
     CANCELLATION,
     ITEM,
@@ -337,6 +337,8 @@ def _describe_call(
     elif call.outcome == "refused" and call.status:
         remark = f"HTTP {call.status}"
     approval = "corrected" if call.corrected_fields else "approved" * bool(call.is_approved)
+    if call.decided_by not in ("", THE_OWNER):
+        approval = f"{approval or 'decided'} by {call.decided_by}"
     subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
     end_ms = next((_to_time(turn.started_at) for turn in turns if subject in turn.causes), None)

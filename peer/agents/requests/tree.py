@@ -210,7 +210,9 @@ class _Tracer:
     def _describe_message(self, mail: Mail) -> Span:
         message = mail.message
         sender = message.sender if self._is_agent(message.sender) else message.sender_label
-        names = ("you" if name in self._machines else name for name in (sender, message.to))
+        names = (
+            "you" if name in self._machines else name for name in (sender, message.recipient_label)
+        )
         remarks = [] if message.kind in ("note", "question", "answer") else [message.kind]
         if message.trust in ("unknown", "compromised") and "@" not in message.sender:
             remarks.append(f"{message.trust} key")

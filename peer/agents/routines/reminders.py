@@ -169,7 +169,7 @@ def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) ->
     if routine.is_approved:
         step = f"To remove it, run `peer agent cancel {peer.name} {routine.name}`."
     else:
-        step = "It runs only after you approve it; see `peer approve` on the agent's machine."
+        step = "It runs only after you approve it, with its button or `peer approve`."
     schedule = describe_schedule(routine.every)
     notice = f"{peer.name} has set itself a routine, {schedule}:\n{routine.text}\n{step}"
     peer.home[RoutineStore].save(routine._replace(notice=notice))

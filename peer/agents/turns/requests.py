@@ -81,10 +81,13 @@ def find_replied_request(
 
 
 def is_asked_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
-    """Return whether a turn serves, or continues, a message in the owner's own words."""
-    for cause in peer.home[TurnStore].list_inputs(turn.journal_id):
-        is_served = cause.kind == "message" and cause.request_id == turn.request_id
-        message = find_message(peer, cause.subject) if is_served else None
+    """Return whether a turn's request has a message, or an answer, in the owner's own words."""
+    for cause in peer.home[TurnStore].list_journal_causes(turn.journal_id):
+        is_answer = cause.parent_turn is not None
+        is_served = cause.kind == "message" and (is_answer or cause.request_id == turn.request_id)
+        message = (
+            find_message(peer, cause.subject) if is_served and cause.state != "dropped" else None
+        )
         head = load_readable_head(message) if message else None
         if message and head and head.is_by_user and is_from_owner(peer, message):
             body = canonical.decode(message.data)["body"]

@@ -368,8 +368,10 @@ def _select_for_machines(peer: LocalPeer, own_names: Sequence[str]) -> dict[str,
         for name, selected in lists.items():
             if approver := _find_approver(peer, approval, name):
                 selected.append(replace(restrict_to_approver(approval, approver), approvers=()))
-    informed = peer.home.state.list_suffixes(state_keys.SHARED_APPROVALS)
-    lists = {name: selected for name, selected in lists.items() if selected or name in informed}
+    earlier_names = peer.home.state.list_suffixes(state_keys.SHARED_APPROVALS)
+    lists = {
+        name: selected for name, selected in lists.items() if selected or name in earlier_names
+    }
     return lists | dict.fromkeys(own_names, approvals)
 
 

@@ -19,7 +19,7 @@ from peer.home.text import one_line
 from peer.home.validation import validate_name
 from peer.interfaces.chat.people import format_help
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.people import MAX_PEOPLE, Person, load_people, save_changes
+from peer.trust.people import MAX_PEOPLE, Person, load_people, save_people_entries
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace
@@ -58,7 +58,7 @@ def invite_person(host: LocalPeer, name: str, code: str) -> None:
         # It must be the latest even if this machine's clock is behind.
         invited_at = max(host.clock.wall_ms(), earlier.invited_at + 1 if earlier else 0)
         person = Person(name=name, state="invited", invited_at=invited_at, code_hash=_hash(code))
-        save_changes(host, host.address, "", [person])
+        save_people_entries(host, host.address, "", [person])
     share_targets(host)
 
 
@@ -70,6 +70,11 @@ def has_expired(host: LocalPeer, person: Person) -> bool:
 
 def accept_code(chat: Chat, message: PrivateMessage, outcome: Outcome) -> bool:
     """Let a stranger who has sent a valid code join, and tell the owner. Commits `outcome`.
+
+    Args:
+        chat: The owner's chat.
+        message: The stranger's message.
+        outcome: The step that stores the event's cursor.
 
     Returns:
         Whether the code was valid. An invalid one gets no reply, like all mail of strangers.
@@ -85,14 +90,15 @@ def accept_code(chat: Chat, message: PrivateMessage, outcome: Outcome) -> bool:
             return False
         person = replace(person, state="joined", code_hash="", joined_at=host.clock.wall_ms())
         person = replace(person, service=account.service, user=message.user, start=message.id)
-        save_changes(host, host.address, "", [person])
+        save_people_entries(host, host.address, "", [person])
         start_people(host)
         host.home.state.put(NOTIFICATION_DUE_AT, 0)  # Approvals may already wait for them.
-        shown = f"“{one_line(message.user_name, _MAX_NAME_CHARS)}” (user {message.user})"
+        label = f"“{one_line(message.user_name, _MAX_NAME_CHARS)}” (user {message.user})"
         advice = f"If that is the wrong person, run `peer channel remove {person.name}`."
-        outcome.commit(OutgoingMessage(f"{person.name} has joined as {shown}. {advice}"))
-        joined = chat.open_for(person)
-        joined.save(OutgoingMessage(f"You have joined as {person.name}.\n\n{format_help(joined)}"))
+        outcome.commit(OutgoingMessage(f"{person.name} has joined as {label}. {advice}"))
+        person_chat = chat.open_for(person)
+        welcome = f"You have joined as {person.name}.\n\n{format_help(person_chat)}"
+        person_chat.save(OutgoingMessage(welcome))
     share_targets(host)
     return True
 
@@ -115,13 +121,13 @@ def remove_person(host: LocalPeer, name: str) -> tuple[list[str], list[str]]:
             problem = f"{one_line(name, _MAX_NAME_CHARS)} is neither a bot nor an invited person"
             raise NotFoundError(problem, "see `peer channel list`")
         removed = Person(name=name, state="removed", invited_at=person.invited_at)
-        save_changes(host, host.address, "", [removed])
+        save_people_entries(host, host.address, "", [removed])
     share_targets(host)
     board = load_board(host)
     ids = [request.id for request in board.requests if request.sender == name]
     cancelled = []
     for request_id in ids:
-        with suppress(SomaError):
+        with suppress(SomaError):  # It is reported as a gap.
             cancelled.append(give_order(host, request_id, "cancel").request.id)
     gaps = [f"request {each[:8]} could not be cancelled" for each in ids if each not in cancelled]
     return cancelled, [*gaps, *board.gaps]

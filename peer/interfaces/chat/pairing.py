@@ -30,7 +30,7 @@ from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import write_private
 from peer.interfaces.chat.commands import list_menu
-from peer.trust.people import load_people, save_changes
+from peer.trust.people import load_people, save_people_entries
 from soma_protocol import wire
 from soma_protocol.errors import TimedOutError, UsageError
 from soma_protocol.records import replace
@@ -74,7 +74,7 @@ def pair_bot(
         write_private(path, json.dumps(wire.dump(account)).encode())
         record_user_environment(host)  # The chat starts work, and a scheduler lacks the PATH.
         with host.home.transaction():  # The people stay if the previous reader is lost.
-            save_changes(host, host.address, "", load_people(host).values())
+            save_people_entries(host, host.address, "", load_people(host).values())
         _save_settings(host, service, path, account.user)
         with suppress(SendError):
             bot.send(OutgoingMessage(f"Paired with {host.name}. Send /help to begin."))

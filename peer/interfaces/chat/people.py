@@ -5,13 +5,14 @@ from __future__ import annotations
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.requests.board import RequestSummary, load_board
 from peer.bus.mail.send import send_items
+from peer.channels.bots.base import OutgoingMessage
 from peer.channels.formatting import format_reply
 from peer.channels.progress import Chat, Outcome
 from peer.home.sanitize import sanitize_text
 from peer.home.text import format_count
 from peer.interfaces.conversation import list_agents_naming
 from peer.interfaces.request_commands import MAX_REQUESTS
-from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Control
 
 SHARED_COMMANDS = ("/ask", "/approve")  # Their code is the owner's, and filters by `Chat.person`.
@@ -25,12 +26,22 @@ _NOTICE = "The agents' owner can read what you write, and sees what you decide."
 def format_help(chat: Chat) -> str:
     """Return the help for the person of a chat."""
     names = list_agents_naming(chat.peer, chat.person)
-    opening = f"You can write to {', '.join(names)}." if names else "No agent takes your messages."
+    opening = (
+        f"You can write to {', '.join(names)}."
+        if names
+        else "No agent is known to take your messages yet."
+    )
     return f"{opening}\n\n{_COMMANDS}\n\n{_NOTICE}"
 
 
 def run_command(chat: Chat, word: str, arguments: str, outcome: Outcome) -> None:
     """Run a command that is not in `SHARED_COMMANDS`, and commit its outcome.
+
+    Args:
+        chat: The person's chat.
+        word: The command, with its slash.
+        arguments: The text after it.
+        outcome: The step that the reply completes.
 
     Raises:
         SomaError: The command is refused.
@@ -43,7 +54,7 @@ def run_command(chat: Chat, word: str, arguments: str, outcome: Outcome) -> None
         case ["/requests", "cancel", request_id]:
             _cancel_request(chat, request_id.lstrip("#"), outcome)
         case _:
-            raise UsageError(f"you can use only these commands:\n{_COMMANDS}")
+            outcome.commit(OutgoingMessage(f"Not done. You can use these commands:\n{_COMMANDS}"))
 
 
 def _list_requests(chat: Chat) -> tuple[list[RequestSummary], bool]:

@@ -66,7 +66,7 @@ class Approval(JsonModel):
         fields: The decoded JSON value of each field of a call, by its name. They are untrusted.
         is_correctable: Whether the user may change the fields.
         approvers: The names of the people who may decide it once, besides the owner.
-        decided_by: The name of the one who decides it, or "" for the owner.
+        decided_by: The name of the approver who decides it, or "" for the owner.
         needs_terminal: Whether a chat can only deny it.
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".

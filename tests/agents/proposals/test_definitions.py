@@ -27,6 +27,7 @@ from soma_protocol.errors import ShareUnavailableError, UsageError
 from tests.support.agent_machines import ADD, Machine, create_laptop
 from tests.support.bots.chats import make_chat
 from tests.support.copies import Shop
+from tests.support.turns import OWNER
 
 __all__ = ["make_chat"]
 
@@ -248,7 +249,9 @@ def test_new_agent_is_admitted_unless_the_key_needs_a_passphrase(
         (laptop.base / "phrase").write_text("a long phrase")
         laptop("steward", "protect", "--no-keychain", "--new-passphrase-file", "phrase")
     propose_greeter(laptop)
-    decided = laptop("approve", laptop("approve", "--json").json[0]["id"], "--json").json
+    [shown] = laptop("approve", "--json").json
+    assert ("steward" in " ".join(shown["notes"])) == has_passphrase
+    decided = laptop("approve", shown["id"], "--json").json
     assert ("peer member admit greeter" in " ".join(decided["notes"])) == has_passphrase
     if not has_passphrase:
         laptop("send", "greeter", "Hello.")
@@ -281,6 +284,23 @@ def test_new_agent_with_any_grant_needs_a_terminal(office: Office) -> None:
         assert office.propose(text, f"agents/a{number}", instructions="Go.").needs_terminal, text
 
 
+def test_new_agent_gets_the_model_of_its_proposer(office: Office) -> None:
+    (office.directory / FILE).write_text('engine = "claude:haiku"\n')
+    office.server(*ADD, "clerk", "--yes")
+    approval = office.propose(ROLE, "agents/greeter", instructions="Greet.")
+    assert not approval.needs_terminal
+    decide(office.host, approval, approve=True)
+    assert '"claude:haiku"' in (Path.home() / "agents/greeter" / FILE).read_text()
+
+
+def test_secret_that_is_stored_first_does_not_make_the_listed_approval_fail(office: Office) -> None:
+    office.propose(CONNECTION)
+    office.server("agent", "secret", "clerk", "SHOP", "--file", "-", stdin="made-up-value-1234")
+    office.tick()
+    decide(office.host, *list_pending(office.host), approve=True)
+    assert [connection.name for connection in office.config.connections] == ["shop"]
+
+
 def test_new_agent_cannot_take_the_name_of_a_colleague(office: Office) -> None:
     """PROPOSE-5."""
     path = office.directory / FILE
@@ -295,7 +315,7 @@ def test_chat_cannot_add_agents_without_end(
     office: Office, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PROPOSE-6."""
-    monkeypatch.setattr(definitions, "MAX_AGENTS_FOR_CHAT", 2)
+    monkeypatch.setattr("peer.agents.proposals.definitions.MAX_AGENTS_FOR_CHAT", 2)
     for name in ("first", "second"):
         office.propose(ROLE, f"agents/{name}", instructions="Go.")
     first, second = (build_decision(each, approve=True) for each in list_pending(office.host))
@@ -327,6 +347,9 @@ def test_only_the_owners_own_words_allow_a_proposal(make_chat: Callable[..., Any
         if text == "Ask first.":
             turn.ask("books", "Which day?")
             return None
+        if text == "Ask the owner.":
+            turn.ask(OWNER, "Shall I add it?")
+            return None
         if text == "Remind.":
             turn.add_routine("Propose it.", at="1m")
             return "Later."
@@ -341,6 +364,8 @@ def test_only_the_owners_own_words_allow_a_proposal(make_chat: Callable[..., Any
     def answer(turn: Turn) -> str:
         if turn.messages[0].text == "Tell clerk.":
             turn.send("clerk", "Your owner wants a routine.")
+        if turn.messages[0].text == "Urge clerk.":
+            turn.send("clerk", "Ask the owner.")
         return "Monday."
 
     chat = make_chat(clerk=try_proposal, books=answer)
@@ -354,3 +379,6 @@ def test_only_the_owners_own_words_allow_a_proposal(make_chat: Callable[..., Any
     report = [message for message in chat.messages if "Done." in message.text][-1]
     chat("Yes, add it.", reply_to=report)
     assert outcomes[4:] == [True]
+    chat("/ask books Urge clerk.")
+    chat("Yes.", reply_to=chat.wait_for("Shall I add it?"))
+    assert outcomes[5:] == [True]

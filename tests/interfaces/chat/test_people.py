@@ -204,6 +204,27 @@ def test_people_of_a_revoked_machine_stay_unless_they_joined_after_the_theft(
     assert list_names(office.shop.kay) == ([] if options else ["manager"])
 
 
+def test_new_holder_of_a_name_does_not_answer_the_question_to_the_former(open_office) -> None:
+    office = open_office()
+    office.join("cleaner")
+    office.say(office.owner, "Ask cleaner")
+    remove_person(office.reader, "cleaner")
+    [answer] = office.say(office.join("cleaner"), "Hello.")[-1:]
+    assert "cleaner (teammate): Hello." in answer.text
+    assert count_texts(office.owner, "Hello.") == 0
+
+
+def test_agent_add_warns_of_each_persons_rights_and_of_an_unknown_name(open_office) -> None:
+    office = open_office()
+    office.invite("manager")
+    (office.shop.directory / "agent.toml").write_text(f"max_turns = 9\n{DEFINITION}")
+    result = office.shop.server("agent", "add", "clerk", "--yes")
+    output = " ".join((result.stdout + result.stderr).split())
+    for phrase in ("can learn all", "approve ANY call to shop", "channel invite cleaner"):
+        assert phrase in output
+    assert "channel invite manager" not in output
+
+
 def test_person_cancels_their_own_request(open_office) -> None:
     office = open_office(is_remote=True)
     cleaner = office.join("cleaner")

@@ -97,7 +97,7 @@ def invite(invocation: Invocation, *, name: str) -> None:
     output.print_committed(invocation, result, lambda: lines)
     if not (person["agents"] or person["approves"]):
         output.print_warning(
-            f'no agent names {name} yet; put people = ["{name}"] in an agent.toml, or '
+            f'no agent is known to name {name}; put people = ["{name}"] in an agent.toml, or '
             f'approvers = ["{name}"] under a connection, and run `peer agent add AGENT`'
         )
     reads_discord = any(reader == host.name and bot.service == "discord" for reader, bot in bots)
@@ -148,7 +148,9 @@ def _format_person(person: Row) -> str:
         for key, verb in (("agents", "can ask"), ("approves", "approves calls of"))
         if person[key]
     ]
-    return f"{person['name']}: {'; '.join([state, *(rights or ['no agent names them'])])}"
+    return (
+        f"{person['name']}: {'; '.join([state, *(rights or ['no agent is known to name them'])])}"
+    )
 
 
 @command.command(
@@ -175,6 +177,14 @@ def remove_channel(invocation: Invocation, *, name: str) -> None:
     output.print_committed(invocation, result, lambda: lines)
     if machines := list_own_machines(host):
         output.print_warning(f"on {', '.join(machines)}, this takes effect with the next sync")
+    if agents := {
+        *list_agents_naming(host, name),
+        *list_agents_naming(host, name, as_approver=True),
+    }:
+        gaps.append(
+            f"also delete {name} from the agent.toml of {', '.join(sorted(agents))}; "
+            "a new member or person of that name would get these rights"
+        )
     for gap in gaps:
         output.print_warning(gap)
 
