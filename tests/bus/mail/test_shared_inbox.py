@@ -331,3 +331,18 @@ def test_reports_survive_the_loss_of_the_first_machine(
     report(owner.server, "clerk", "Second.")
     inbox = read_inbox(owner.server)
     assert (inbox["First."]["trust"], inbox["Second."]["trust"]) == ("retired", "admitted")
+
+
+def test_question_to_a_revoked_machine_waits_for_an_answer_from_another(owner: Owner) -> None:
+    def ask(turn: Turn) -> None:
+        turn.ask("server", "Refund it?")
+
+    owner.server("send", "clerk", "See to the order.", "--kind", "question")
+    take_turn(owner.laptop, "clerk", ask)
+    owner.laptop("member", "revoke", "server")
+    owner.laptop.take_turn("clerk")
+    assert "Done." not in read_inbox(owner.laptop)
+    (item_id,) = list_open_questions(owner.laptop)
+    owner.laptop("message", "reply", item_id, "Yes.")
+    take_turn(owner.laptop, "clerk", lambda turn: f"Got: {turn.messages[-1].text}")
+    assert "Got: Yes." in read_inbox(owner.laptop)
