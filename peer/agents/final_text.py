@@ -30,6 +30,7 @@ from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.text import trim_text
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
@@ -223,7 +224,7 @@ def is_silent(text: str) -> bool:
 def extract_linked_answer(text: str) -> str:
     """Return the answer in a restricted turn's final text, or "" if it declines."""
     is_declined = is_silent(text) or text.strip(_MARKUP) == UNKNOWN
-    return "" if is_declined else _fit_text(text.strip(), MAX_LINKED_ANSWER_BYTES)
+    return "" if is_declined else _fit_text(trim_text(text), MAX_LINKED_ANSWER_BYTES)
 
 
 def _choose_body(
@@ -239,7 +240,7 @@ def _choose_body(
     question = reader.question
     is_to_team = question is not None and question.audience == ALL
     word = text.strip(_MARKUP)
-    text = _fit_text(text.strip())
+    text = _fit_text(trim_text(text))
     is_dropped = is_silent(text) or (is_to_team and word == UNKNOWN)
     if not (is_dropped or report.entries):
         is_dropped = _was_sent(peer, turn, reader, text, is_progress=is_waiting)
@@ -292,7 +293,7 @@ def _was_sent(
                 continue
             is_related = entry.last_turn_id == turn.id or head.re in (None, request_id)
             is_counted = is_related and (is_progress or not head.is_progress)
-            if is_counted and causes.get_text(message).strip() == text:
+            if is_counted and causes.get_text(message).strip() == text.strip():
                 return True
     return False
 

@@ -8,6 +8,7 @@ Untrusted text never starts a part with a bracket, and never gets a button.
 from __future__ import annotations
 
 import re
+from difflib import get_close_matches
 from typing import NamedTuple
 
 from peer.channels.approval_messages import format_approval
@@ -25,7 +26,11 @@ _TAG = re.compile(
 )
 _APPROVAL_TAG = re.compile(r"\[approval(?: for [\w.-]+)?\](?: (?P<id>[a-z2-7]{8}))?")
 _DIALOG_TAG = re.compile(r"\[deciding(?: (?P<id>[a-z2-7]{8}))?(?: field (?P<field>\w{8}))?\]")
-_TAG_LIKE_LINE = re.compile(r"(?m)^(?:[^\w\n]|_)*\[(?![^\[\]\n]{1,200}\]\(https?://)[^\]]{2}")
+_BRACKETED_START = re.compile(
+    r"(?m)^(?:[^\w\n]|_)*\[(?![^\[\]\n]{1,200}\]\(https?://)([^\]\n]{2,200})"
+)
+_TAG_WORDS = ("about", "action", "approval", "deciding", "to")
+_MIN_TAG_SIMILARITY = 0.7
 
 
 class Reference(NamedTuple):
@@ -92,9 +97,18 @@ def _format_agent_text(tag: str, text: str) -> OutgoingMessage:
     heading, *rows = text.split("\n")
     body = "\n".join(row[2:] for row in rows)
     is_quotation = len(heading) <= _MAX_HEADING_CHARS and all(row[:1] == "|" for row in rows)
-    if not is_quotation or _TAG_LIKE_LINE.search(body):
+    if not is_quotation or any(map(_resembles_tag, _BRACKETED_START.findall(body))):
         return OutgoingMessage(text, header=tag)
     return OutgoingMessage(body, header=f"{tag} {heading}")
+
+
+def _resembles_tag(label: str) -> bool:
+    """Return whether a text in brackets could pass for a tag, unlike `ERROR` or a date."""
+    if "#" in label or label.lstrip().startswith("/") or re.search(r"[^ -~\xc0-\xff]", label):
+        return True  # Other scripts have letters that look like those of a tag.
+    words = re.findall(r"\w+", label.lower())[:1]
+    candidates = (*words, re.sub(r"\W", "", label.lower()))
+    return any(get_close_matches(each, _TAG_WORDS, 1, _MIN_TAG_SIMILARITY) for each in candidates)
 
 
 def _attach_files(bot: Bot, message: OutgoingMessage, source: Notification) -> OutgoingMessage:

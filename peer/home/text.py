@@ -106,6 +106,11 @@ def collapse_whitespace(text: str) -> str:
     return " ".join(text.split())
 
 
+def trim_text(text: str) -> str:
+    """Remove blank lines at the start and whitespace at the end, but not the first indentation."""
+    return text[text.rfind("\n", 0, len(text) - len(text.lstrip())) + 1 :].rstrip()
+
+
 def one_line(text: str, max_chars: int) -> str:
     """Return the start of a text as one line, with unprintable characters replaced by `?`."""
     line = "".join(char if char.isprintable() else "?" for char in collapse_whitespace(text))

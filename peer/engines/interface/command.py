@@ -38,6 +38,7 @@ from peer.engines.json_fields import (
     read_text,
 )
 from peer.engines.sandbox.launch import Launch, launch_in_sandbox
+from peer.home.text import trim_text
 from peer.platform.programs import MAX_ARGUMENT_BYTES
 from peer.platform.shell import split_command
 
@@ -143,17 +144,18 @@ class CommandEngine(Engine):
 
     def has_final_output(self) -> bool:
         """Return whether the output so far ends with a JSON result. Plain text has no known end."""
-        document = _parse_document(self._join_output())
+        document = _parse_document(self._join_output().lstrip())
         if "type" in document:  # A stream's `error` may be followed by a retry.
             return document["type"] in ("result", "turn.failed")
         return any(map(document.get, ("result", "response", "answer", "question", "error")))
 
     def _join_output(self) -> str:
-        return "\n".join(self._output_lines).removeprefix("\ufeff").strip()
+        return trim_text("\n".join(self._output_lines).removeprefix("\ufeff"))
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the answer, question or error in the command's output."""
-        text = self._join_output()
+        output = self._join_output()
+        text = output.lstrip()
         document = _parse_document(text)
         if error := _find_error(document):
             return error
@@ -166,7 +168,8 @@ class CommandEngine(Engine):
         question = document.get("question")
         if not any(answers) and isinstance(question, str) and question.strip():
             return EngineEvent(question=question)
-        if answer := next(filter(None, answers or [text]), ""):
+        plain = output if "\n" in text else text  # Indentation relates a line to the others.
+        if answer := next(filter(None, answers or [plain]), ""):
             message = document.get("commit_message")
             return EngineEvent(
                 answer=answer,

@@ -304,3 +304,7 @@ def test_agent_may_work_on_after_finish_only_for_a_note_that_it_had_not_seen(
     progress.add_event(EngineEvent(calls=1))
     worker.network.clock.advance(600_000)
     assert progress.is_lingering_after_submission(idle_ms=0) == is_ended
+
+
+def test_plain_answer_keeps_the_indentation_of_its_first_line() -> None:
+    assert read_output("\n   20 cups\n  300 plates\n").answer == "   20 cups\n  300 plates"
