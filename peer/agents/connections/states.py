@@ -36,6 +36,7 @@ from peer.home.storage import Home, state_keys
 from peer.home.text import truncate
 from peer.trust.approvals.kinds import ID_CHARS, hash_content
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import HOUR_MS
 
 SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
@@ -229,11 +230,26 @@ def find_obsolete_calls(agent: LocalPeer, calls: Sequence[StoredCall]) -> dict[s
     for call in calls:
         if call.journal_id not in served_ids and not store.list_inputs(call.journal_id):
             reasons[call.id] = "its request was cancelled"
+        elif _has_revoked_requester(agent, call):
+            reasons[call.id] = "its request came from a member that is no longer trusted"
         elif digests.get(call.connection) != call.connection_digest:
             reasons[call.id] = "its connection has changed"
         elif not is_selected(by_name[call.connection], call.method):
             reasons[call.id] = "its tool is no longer in the connection's `tools`"
     return reasons
+
+
+def _has_revoked_requester(agent: LocalPeer, call: StoredCall) -> bool:
+    """Return whether a revocation has voided a call's request, as it does that of a thief."""
+    cause = agent.home[TurnStore].find_cause(CALL, call.subject)
+    authorization = get_authorization(agent)
+    if not (cause and authorization.member and authorization.roster):
+        return False  # An agent that awaits its admission trusts no member yet.
+    for message in agent.home.messages.get_many([cause.request_id]).values():
+        author = authorization.roster.get_member(agent.short_name(message.author))
+        if author and not author.active:
+            return not find_allowed_ids(agent, Action.WAKE, [message], is_accepted=True)
+    return False
 
 
 def is_abandoned(agent: LocalPeer, call: StoredCall) -> bool:

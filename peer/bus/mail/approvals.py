@@ -97,6 +97,8 @@ class RemoteApprovals(ApprovalKind):
                 continue
             if has_rule_kind(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
                 continue
+            if get_authorization(self.peer).get_host(copy.details["agent"]) not in ("", host):
+                continue  # The agent has moved, and its new host asks again.
             notes, obstacle = copy.details["notes"], ""
             if copy.state == _DECIDED:
                 notes = [copy.details["decision"]]

@@ -354,3 +354,27 @@ def test_handover_lets_waiting_work_call_unasked_and_an_undo_does_not_repeat_tha
     [request] = shop.laptop("approve", "--json").json
     shop.laptop("approve", request["id"], "--deny")
     assert len(take_turns(shop.laptop, work)) == len(shop.requests) == 1
+
+
+@pytest.mark.parametrize("options", [(), ("--stolen", "2001-01-01")])
+def test_held_call_is_withdrawn_if_its_request_came_after_a_theft(
+    shop: Shop, options: tuple[str, ...]
+) -> None:
+    """CALL-5."""
+    spare = shop.laptop.invite("spare", "--mine")
+    spare("send", "books", "Cancel.", "--kind", "question")
+    take_turns(shop.server, cancel_order)
+    shop.laptop("member", "revoke", "spare", *options)
+    shop.sync()
+    shop.sync()  # The agent's tick follows that of its host, which shares the approvals.
+    for machine in (shop.server, shop.laptop):
+        assert len(machine("approve", "--json").json) == (0 if options else 1)
+
+
+def test_lost_machines_approval_is_not_listed_beside_that_of_the_moved_agent(shop: Shop) -> None:
+    shop.ask("Cancel.")
+    take_turns(shop.server, cancel_order)
+    shop.sync()
+    shop.move()
+    shop.laptop("tick")
+    assert len(shop.laptop("approve", "--json").json) == 1
