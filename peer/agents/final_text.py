@@ -34,7 +34,7 @@ from peer.home.text import trim_text
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
-from peer.trust.members import is_users_machine
+from peer.trust.members import shares_inbox
 from peer.trust.policy import build_classifier
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, SomaError
@@ -112,9 +112,7 @@ def _find_return_address(peer: LocalPeer, message: StoredMessage) -> str:
     """Return a message's author, or another of the owner's machines if that one is revoked."""
     is_member = get_authorization(peer).admits(message.author)
     return (
-        message.author
-        if is_member or not is_users_machine(peer, message.author)
-        else find_owner(peer)
+        message.author if is_member or not shares_inbox(peer, message.author) else find_owner(peer)
     )
 
 

@@ -21,7 +21,7 @@ from peer.platform.locks import try_lock_range, unlock_range
 from peer.platform.untrusted_trees import OpenDirectory
 
 COMPANION_SUFFIXES = ("-journal", "-wal", "-shm")
-_MAGIC = b"SQLite format 3\0"
+MAGIC = b"SQLite format 3\0"
 _SHARED_RANGE = (0x4000_0002, 510)  # In the database. A commit without a log needs it alone.
 _FIRST_READER_RANGE = (123, 1)  # In the log's index. A checkpoint needs it alone.
 _LOG_HEADER_BYTES = 32  # It changes when the log starts again.
@@ -33,7 +33,7 @@ _MAX_LOG_BYTES = 16 << 30
 
 def is_database(file: IO[bytes]) -> bool:
     """Return whether a file begins as an SQLite database does."""
-    return _read_start(file, len(_MAGIC)) == _MAGIC
+    return _read_start(file, len(MAGIC)) == MAGIC
 
 
 def try_copying_database(

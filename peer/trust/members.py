@@ -25,7 +25,7 @@ def list_inbox_machines(peer: LocalPeer) -> list[str]:
     return sorted([get_authorization(peer).get_host(peer.name) or peer.name, *others])
 
 
-def is_users_machine(peer: LocalPeer, address: str) -> bool:
+def shares_inbox(peer: LocalPeer, address: str) -> bool:
     """Return whether an address is in `list_inbox_machines`, or a revoked machine of that user."""
     name, roster = peer.short_name(address), get_authorization(peer).roster
     machines = list_inbox_machines(peer)
@@ -37,7 +37,7 @@ def is_users_machine(peer: LocalPeer, address: str) -> bool:
 def is_mirrored_recipient(peer: LocalPeer, address: str) -> bool:
     """Return whether an agent's mail to an address is also in the inbox of the agent's host."""
     host = get_authorization(peer).get_host(peer.name)
-    return bool(host) and peer.short_name(address) != host and is_users_machine(peer, address)
+    return bool(host) and peer.short_name(address) != host and shares_inbox(peer, address)
 
 
 def is_steward(peer: LocalPeer, address: str) -> bool:

@@ -226,11 +226,12 @@ def find_obsolete_calls(agent: LocalPeer, calls: Sequence[StoredCall]) -> dict[s
     connections = load_agent_config(agent.home).connections
     by_name = {connection.name: connection for connection in connections}
     digests = {connection.name: hash_connection(connection) for connection in connections}
+    revoked = _list_revoked_members(agent)
     reasons = {}
     for call in calls:
         if call.journal_id not in served_ids and not store.list_inputs(call.journal_id):
             reasons[call.id] = "its request was cancelled"
-        elif _has_revoked_requester(agent, call):
+        elif revoked and _has_revoked_requester(agent, call, revoked):
             reasons[call.id] = "its request came from a member that is no longer trusted"
         elif digests.get(call.connection) != call.connection_digest:
             reasons[call.id] = "its connection has changed"
@@ -239,17 +240,19 @@ def find_obsolete_calls(agent: LocalPeer, calls: Sequence[StoredCall]) -> dict[s
     return reasons
 
 
-def _has_revoked_requester(agent: LocalPeer, call: StoredCall) -> bool:
+def _list_revoked_members(agent: LocalPeer) -> set[str]:
+    authorization = get_authorization(agent)
+    # An agent that awaits its admission trusts no member yet.
+    members = authorization.roster.members if authorization.member and authorization.roster else ()
+    return {agent.full_address(member.name) for member in members if not member.active}
+
+
+def _has_revoked_requester(agent: LocalPeer, call: StoredCall, revoked: set[str]) -> bool:
     """Return whether a revocation has voided a call's request, as it does that of a thief."""
     cause = agent.home[TurnStore].find_cause(CALL, call.subject)
-    authorization = get_authorization(agent)
-    if not (cause and authorization.member and authorization.roster):
-        return False  # An agent that awaits its admission trusts no member yet.
-    for message in agent.home.messages.get_many([cause.request_id]).values():
-        author = authorization.roster.get_member(agent.short_name(message.author))
-        if author and not author.active:
-            return not find_allowed_ids(agent, Action.WAKE, [message], is_accepted=True)
-    return False
+    messages = agent.home.messages.get_many([cause.request_id] if cause else []).values()
+    suspects = [message for message in messages if message.author in revoked]
+    return bool(suspects) and not find_allowed_ids(agent, Action.WAKE, suspects, is_accepted=True)
 
 
 def is_abandoned(agent: LocalPeer, call: StoredCall) -> bool:

@@ -1,6 +1,6 @@
 """Check a proposed `agent.toml` or new agent, describe its grants, and put it into effect.
 
-The steps are those of `peer agent add`. Planning is slow, so its result is stored as a `Review`,
+The steps are those of `peer agent add`. Planning is slow, so its result is stored as a review,
 which the owner approves. It is made again before anything is written, and must then be the
 same (PROPOSE-5, PROPOSE-7).
 
@@ -63,10 +63,12 @@ that the agent already has. Any other key waits for your owner at a terminal, so
 ones. Propose either only if your owner has asked for it.
 A routine needs `text`, and `every` (such as "30m", or cron), `watch` (a folder) or `mail`. `when` \
 is a shell command that must print something for a scheduled run to happen.
+`people` lists the colleagues who may ask the agent, and `approvers` those who may decide a \
+connection's calls. A new agent gets your engine.
 Write a secret as ${{KEY}}. Never ask for its value: your owner stores it at a terminal."""
 
 
-class Review(NamedTuple):
+class DefinitionReview(NamedTuple):
     """A proposed definition as the owner reads it.
 
     Attributes:
@@ -120,7 +122,9 @@ def _hash_config(config: AgentConfig | None, content: bytes = b"") -> str:
     return hashlib.sha256(fields.encode() + content.rstrip(b"\n")).hexdigest()
 
 
-def review_definition(host: LocalPeer, agent: LocalPeer, edit: Edit) -> tuple[AgentPlan, Review]:
+def review_definition(
+    host: LocalPeer, agent: LocalPeer, edit: Edit
+) -> tuple[AgentPlan, DefinitionReview]:
     """Return the plan for a proposal and its review. This changes nothing.
 
     Raises:
@@ -140,7 +144,7 @@ def review_definition(host: LocalPeer, agent: LocalPeer, edit: Edit) -> tuple[Ag
         keys = list_terminal_keys(plan.previous or proposer, plan.config)
     result = _hash_config(plan.config, plan.definition.content)
     text = "\n".join([*_describe_grants(plan, proposer), "", diff])
-    return plan, Review(text, keys, _hash_config(plan.previous), result)
+    return plan, DefinitionReview(text, keys, _hash_config(plan.previous), result)
 
 
 def _read_present(host: LocalPeer, agent: LocalPeer) -> str:
@@ -278,7 +282,9 @@ def list_remaining_steps(agent: LocalPeer, plan: AgentPlan) -> list[str]:
     return [*(step + place for step in steps), *list_folder_omissions(config)]
 
 
-def apply_definition(host: LocalPeer, agent: LocalPeer, edit: Edit, approved: Review) -> list[str]:
+def apply_definition(
+    host: LocalPeer, agent: LocalPeer, edit: Edit, approved: DefinitionReview
+) -> list[str]:
     """Put an approved definition into effect, and return the remaining steps. Idempotent.
 
     Raises:
@@ -298,7 +304,7 @@ def apply_definition(host: LocalPeer, agent: LocalPeer, edit: Edit, approved: Re
     return [*steps, *list_remaining_steps(agent, plan)]
 
 
-def _find_begun_plan(host: LocalPeer, name: str, approved: Review) -> AgentPlan | None:
+def _find_begun_plan(host: LocalPeer, name: str, approved: DefinitionReview) -> AgentPlan | None:
     """Return the plan that finishes an attempt that has already written `agent.toml`, if any."""
     with suppress(UsageError):  # A new agent does not exist yet.
         plan = plan_agent(host, name, None, {})

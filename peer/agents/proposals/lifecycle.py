@@ -197,7 +197,7 @@ def _apply_definitions(host: LocalPeer, agent: LocalPeer) -> None:
         name = definitions.get_new_name(edit.path)
         if not name and agent.home[TurnStore].get_running_turn():
             continue
-        review = definitions.Review(**row.details["review"])
+        review = definitions.DefinitionReview(**row.details["review"])
         try:
             steps = definitions.apply_definition(host, agent, edit, review)
         except ShareUnavailableError:

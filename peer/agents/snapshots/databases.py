@@ -16,7 +16,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import IO
 
-from peer.agents.snapshots.scan import MAX_FILE_BYTES, SIDECARS, find_database
+from peer.agents.snapshots.scan import MAX_FILE_BYTES, find_database
 from peer.agents.snapshots.store import (
     SCRATCH_FOLDER,
     FileVersion,
@@ -25,6 +25,7 @@ from peer.agents.snapshots.store import (
     add_blob,
     hash_blob,
 )
+from peer.platform.sqlite_files import COMPANION_SUFFIXES
 
 _DAMAGE_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
@@ -33,18 +34,18 @@ class InconsistentError(Exception):
     """A snapshot holds no consistent state of a database."""
 
 
-def list_members(database: str) -> list[str]:
+def list_database_files(database: str) -> list[str]:
     """Return the paths that a database and its files would have."""
-    return [database + suffix for suffix in ("", *SIDECARS)]
+    return [database + suffix for suffix in ("", *COMPANION_SUFFIXES)]
 
 
 def find_databases(store: SnapshotStore, paths: Iterable[str], *snapshots: Snapshot) -> list[str]:
     """Return the databases to which some paths belong in any of the snapshots."""
-    stems = {path.removesuffix(suffix) for path in paths for suffix in SIDECARS}
+    stems = {path.removesuffix(suffix) for path in paths for suffix in COMPANION_SUFFIXES}
     versions = {
         (path, snapshot.files[path].blob)
         for stem in stems
-        for path in list_members(stem)
+        for path in list_database_files(stem)
         for snapshot in snapshots
         if path in snapshot.files
     }
@@ -55,7 +56,7 @@ def find_databases(store: SnapshotStore, paths: Iterable[str], *snapshots: Snaps
     # Of a database that is too large, snapshots hold only the files beside it.
     omitted = {stem for stem in stems for snapshot in snapshots if stem in snapshot.omitted}
     databases |= {
-        stem for stem in omitted for path, _ in versions if path in list_members(stem)[1:]
+        stem for stem in omitted for path, _ in versions if path in list_database_files(stem)[1:]
     }
     return sorted(stems & databases)
 
@@ -69,10 +70,10 @@ def get_state(snapshot: Snapshot, database: str) -> list[FileVersion | None]:
 
 def is_complete(snapshot: Snapshot, database: str) -> bool:
     """Return whether a snapshot holds all files of a database, as they were at one moment."""
-    return not any(map(snapshot.omits, list_members(database)))
+    return not any(map(snapshot.omits, list_database_files(database)))
 
 
-def consolidate(
+def checkpoint_database(
     store: SnapshotStore, spool: IO[bytes], snapshot: Snapshot, database: str
 ) -> FileVersion | None:
     """Spool a database with its log applied, and return that version, or None if it is absent.

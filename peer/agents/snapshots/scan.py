@@ -12,6 +12,7 @@ import stat
 from collections.abc import Callable, Container
 from itertools import islice
 
+from peer.platform.sqlite_files import MAGIC
 from peer.platform.untrusted_trees import PARTIAL_FILE, OpenDirectory, open_tree
 from soma_protocol.errors import SomaError
 
@@ -23,7 +24,6 @@ MAX_TOTAL_BYTES = 512 << 20
 UNREADABLE = "unreadable"
 # The entries beside a `HEAD` that can make git run a command.
 GIT_SETTINGS = ("config", "config.worktree", "commondir", "hooks")
-SIDECARS = ("-wal", "-shm", "-journal")  # The suffixes of the files beside a SQLite database.
 _SIDECAR_HEADERS = {"-wal": b"\x37\x7f\x06", "-journal": b"\xd9\xd5\x05\xf9"}
 _PACKAGES = "installed packages"
 _PACKAGE_FOLDERS = frozenset(("node_modules", "site-packages", ".venv", ".tox"))
@@ -138,7 +138,7 @@ def _find_reason(path: str, name: str, status: os.stat_result) -> str:
 
 def find_database(path: str, content: bytes) -> str:
     """Return the path of the SQLite database whose data a file holds, or ""."""
-    if content.startswith(b"SQLite format 3\0"):
+    if content.startswith(MAGIC):
         return path
     for suffix, header in _SIDECAR_HEADERS.items():
         if path.endswith(suffix) and content.startswith(header):

@@ -208,7 +208,7 @@ def _put_back_files(
         states = (databases.get_state(each, database) for each in (current, before, planned))
         is_untouched = all(present in known for present, *known in zip(*states, strict=True))
         if not (is_untouched and databases.is_complete(current, database)):
-            for path in databases.list_members(database):  # The old files no longer fit it.
+            for path in databases.list_database_files(database):  # The old files no longer fit it.
                 versions.pop(path, None)
     restored = _revise(current, versions, planned, before)
     UseCheck(folder, directory).require_unused(_list_affected(store, current, restored, before))
@@ -225,7 +225,7 @@ def _list_affected(
     """
     paths = {*old.list_differences(new)}
     for database in databases.find_databases(store, paths, old, *sources):
-        paths.update(databases.list_members(database))
+        paths.update(databases.list_database_files(database))
     return paths | (old.list_folders() - new.list_folders())
 
 
@@ -338,7 +338,7 @@ def _merge_snapshots(
     conflicts = set()
     paths = {*base.list_differences(target)}
     for database in databases.find_databases(store, paths, current, base, target):
-        paths.difference_update(databases.list_members(database))
+        paths.difference_update(databases.list_database_files(database))
         label = label_path(folder, database)
         changes = _merge_database(store, spool, database, label, (current, base, target))
         if changes is None:
@@ -386,13 +386,15 @@ def _merge_database(
             pair = (first, second)
             if databases.get_state(first, path) == databases.get_state(second, path):
                 return all(databases.is_complete(each, path) for each in pair)
-            return len({databases.consolidate(store, spool, each, path) for each in pair}) == 1
+            return (
+                len({databases.checkpoint_database(store, spool, each, path) for each in pair}) == 1
+            )
         return False
 
     if is_same(base, target) or is_same(current, target):
         return {}
     try:
-        version = databases.consolidate(store, spool, target, path)
+        version = databases.checkpoint_database(store, spool, target, path)
     except databases.InconsistentError:
         raise SomaError(
             f"nothing was undone, because the snapshot of the database {label} is not consistent",
@@ -400,7 +402,7 @@ def _merge_database(
         ) from None
     if not is_same(current, base):
         return None
-    return dict.fromkeys(databases.list_members(path)) | {path: version}
+    return dict.fromkeys(databases.list_database_files(path)) | {path: version}
 
 
 def _list_new_repositories(current: Snapshot, planned: Snapshot, target: Snapshot) -> Iterator[str]:

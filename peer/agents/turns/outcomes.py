@@ -19,7 +19,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.members import is_users_machine
+from peer.trust.members import shares_inbox
 from peer.trust.policy import Action, allows, build_classifier, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Completion, ItemHead, Note
@@ -172,7 +172,7 @@ def _explain_silence(peer: LocalPeer, asked: Cause, question: StoredMessage | No
 
 def explain_absence(peer: LocalPeer, name: str) -> str:
     """Return why a peer can never reply to an agent, or ""."""
-    if is_users_machine(peer, peer.full_address(name)):  # The owner can reply from any machine.
+    if shares_inbox(peer, peer.full_address(name)):  # The owner can reply from any machine.
         return ""
     if not allows(peer, Action.WAKE, name):
         return f"{name} is not a trusted member"

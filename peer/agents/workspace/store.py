@@ -34,7 +34,7 @@ class ProposedChange(TypedRow):
         text: The start of the new text.
         state: `waiting` for the owner, `approved` but not yet written, `applied` or `denied`.
         reason: The owner's reason for a denial, the reason why it waits again, or "".
-        steps: The things that the owner must do at a terminal, each with its command.
+        steps: The steps that it needs at a terminal, as of its proposal or its application.
     """
 
     path: str
@@ -60,6 +60,8 @@ def describe_proposal(row: Approval) -> ProposedChange:
     path, text, *_ = row.details["edit"]
     preview = one_line(text, _PREVIEW_CHARS)
     steps = [] if row.state == "denied" else row.details.get("steps", [])
+    if row.state == "applied":
+        steps = [f"when it was applied: {step}" for step in steps]
     if row.state == "waiting" and (keys := get_terminal_keys(row)):
         steps = [f"a chat cannot approve {', '.join(keys)}; run `peer approve`", *steps]
     reason = row.reason or row.details.get("obstacle", "")

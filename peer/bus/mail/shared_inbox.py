@@ -2,7 +2,7 @@
 
 A message is addressed to one machine. The user's other machines get the same bytes, and so the same
 id, inside an `InboxUpdate`. An agent *mirrors* its own mail to them, so that no machine has to be
-on. A machine mirrors the mail of other members, and reports what was read or answered on it. A
+on. A machine mirrors the mail of other members, and reports its read and answered marks. A
 mirrored message runs no handler and causes no notification, because the original does.
 
 A sender has one cursor for each machine, which moves in the transaction that queues the updates.
@@ -27,7 +27,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.mail.inbox import InboxStore
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization, get_policy_for
-from peer.trust.members import has_left, is_stolen_key, is_users_machine, list_inbox_machines
+from peer.trust.members import has_left, is_stolen_key, list_inbox_machines, shares_inbox
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HomeError, RuleError
 from soma_protocol.messages import (
@@ -60,10 +60,10 @@ def is_owner_mail(peer: LocalPeer, message: StoredMessage) -> bool:
         return False
     if message.is_local:
         is_sent = message.state in ("waiting", "paged", "expired")
-        is_to_user = is_users_machine(peer, message.audience)
+        is_to_user = shares_inbox(peer, message.audience)
         if not (is_sent and is_to_user and is_agent_home(peer.home)):
             return False
-    elif message.key is None or is_users_machine(peer, message.author):
+    elif message.key is None or shares_inbox(peer, message.author):
         return False
     request = find_message(peer, head.re) if head.re else None
     asker = load_readable_head(request) if request and request.author == message.audience else None
@@ -240,8 +240,8 @@ def receive_update(peer: LocalPeer, update: Item, audience: str) -> str | None:
             files = tuple(
                 file for file in message.head.attachments if peer.blobs.get_size(file.sha256)
             )
-            kept = replace(message, head=replace(message.head, attachments=files))
-            home.attachments.add([kept], is_local=False)
+            stored_item = replace(message, head=replace(message.head, attachments=files))
+            home.attachments.add([stored_item], is_local=False)
     home[InboxStore].add_marks(body.read, is_answered=False)
     home[InboxStore].add_marks(body.answered, is_answered=True)
     _apply_marks(peer)
@@ -288,8 +288,8 @@ def _unwrap_message(peer: LocalPeer, update: Item) -> Item | None:
         message.body
         and message.head.kind in _KINDS
         and not (message.head.to_session or message.head.to_person)
-        and is_users_machine(peer, body.to or "")
-        and not is_users_machine(peer, author)
+        and shares_inbox(peer, body.to or "")
+        and not shares_inbox(peer, author)
     ):
         raise RuleError("INBOX-3", "it has no message to the user")
     return message

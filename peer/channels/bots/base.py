@@ -123,7 +123,7 @@ class IncomingFile(NamedTuple):
 
 
 class PrivateMessage(NamedTuple):
-    """A text that anyone has typed to a bot in private, with the service's IDs and user name."""
+    """A text that any user has typed to a bot in private, with the service's IDs and user name."""
 
     id: str
     user: str
@@ -384,12 +384,12 @@ class Bot(ABC):
         return self._hash(str(number))
 
     def _build_event(
-        self, number: int, position: tuple[int, int], marks: Mapping[str, int]
+        self, number: int, position: tuple[int, int], offsets: Mapping[str, int]
     ) -> Event:
         """Return an empty event whose cursor holds a position, and further ones by name."""
         scope = self._hash(f"paired {self.account.paired_at}")
-        named = "".join(f":{name}={value}" for name, value in sorted(marks.items()))
-        return Event(self.identify_event(number), f"{scope}:{position[0]}:{position[1]}{named}")
+        suffix = "".join(f":{name}={value}" for name, value in sorted(offsets.items()))
+        return Event(self.identify_event(number), f"{scope}:{position[0]}:{position[1]}{suffix}")
 
     def _parse_cursor(self, cursor: str) -> tuple[int, int] | None:
         """Return the position in a cursor, or None if it is not from this bot and pairing."""
@@ -397,10 +397,10 @@ class Bot(ABC):
         match = re.fullmatch(rf"{scope}:(\d+):(\d+)(?::\w+=\d+)*", cursor)
         return (int(match[1]), int(match[2])) if match else None
 
-    def _parse_marks(self, cursor: str) -> dict[str, int]:
+    def _parse_offsets(self, cursor: str) -> dict[str, int]:
         """Return the named positions in a cursor of this bot and pairing."""
-        marks = re.findall(r":(\w+)=(\d+)", cursor) if self._parse_cursor(cursor) else ()
-        return {name: int(value) for name, value in marks}
+        offsets = re.findall(r":(\w+)=(\d+)", cursor) if self._parse_cursor(cursor) else ()
+        return {name: int(value) for name, value in offsets}
 
     def _hash(self, text: str) -> str:
         key = ascii((self.account.service, self.account.bot_id, text))

@@ -55,8 +55,8 @@ T = TypeVar("T")
 _MAX_EVENTS = 100
 _MAX_CODES_PER_USER = 10
 _PERSON_TIMEOUT_S = 10
-_START_MARK = "start"
-_INVITATION_MARK = "invitation"
+_START_OFFSET = "start"
+_INVITATION_OFFSET = "invitation"
 _MAX_ARGUMENT_CHARS = 900  # With its escapes, the repeated command must fit into a message.
 _UNPAIRED_HISTORY_S = 600  # A bot that was set up by hand must not act on its whole history.
 _MIN_SESSION_INTERVAL_MS = 120_000  # Discord revokes a token after 1,000 sessions in a day.
@@ -77,7 +77,7 @@ class _Press(NamedTuple):
 
 
 class _Client(discord.Client):
-    """A session that keeps what the gateway brings, and sets `news` if that may have content."""
+    """A session that keeps the gateway's events, and sets `news` if that may have content."""
 
     def __init__(self, bot: Bot, news: threading.Event) -> None:
         url = URL(bot.account.url)
@@ -88,7 +88,7 @@ class _Client(discord.Client):
             max_ratelimit_timeout=TIMEOUT_S,
             proxy=None if proxy_bypass(url.host or "") else getproxies().get(url.scheme),
         )
-        # Each user has a queue, so that no one can push out the presses of another.
+        # Each user has a queue, so that no user can push out the presses of another.
         self.presses: dict[str, deque[_Press]] = defaultdict(lambda: deque(maxlen=_MAX_EVENTS))
         self.invitations: deque[PrivateMessage] = deque(maxlen=_MAX_EVENTS)
         self.private_messages: deque[PrivateMessage] = deque(maxlen=_MAX_EVENTS)
@@ -161,7 +161,7 @@ class _Client(discord.Client):
 class DiscordBot(Bot):
     """A bot on Discord. A cursor holds the IDs of the owner's last message and last press.
 
-    Its marks hold the same for each person, even a removed one, the ID of the last invitation, and
+    Its offsets hold the same for each person, even a removed one, the ID of the last invitation, and
     the ID at which the reading began.
     """
 
@@ -286,33 +286,37 @@ class DiscordBot(Bot):
         self._news.clear()
         position = self._parse_cursor(cursor)
         start = position or (self._find_start(), 0)
-        marks = {_START_MARK: self._find_start()} | self._parse_marks(cursor)
-        events = self._call(lambda client: self._read_chats(client, start, marks))
+        offsets = {_START_OFFSET: self._find_start()} | self._parse_offsets(cursor)
+        events = self._call(lambda client: self._read_chats(client, start, offsets))
         if events or position or self.account.start:
             return events
-        return [self._build_event(0, start, marks)]  # Its cursor keeps the start from moving on.
+        return [self._build_event(0, start, offsets)]  # Its cursor keeps the start from moving on.
 
     def _find_start(self) -> int:
         recently = datetime.fromtimestamp(self._clock.wall_ms() / 1000 - _UNPAIRED_HISTORY_S, UTC)
         return int(self.account.start or discord.utils.time_snowflake(recently))
 
     async def _read_chats(
-        self, client: _Client, position: tuple[int, int], marks: dict[str, int]
+        self, client: _Client, position: tuple[int, int], offsets: dict[str, int]
     ) -> list[Event]:
         """Merge the next messages and presses of all users, and the strangers' invitations."""
         owner = self.account.user
-        starts = {user: max(int(start), marks[_START_MARK]) for user, start in self.people.items()}
+        starts = {
+            user: max(int(start), offsets[_START_OFFSET]) for user, start in self.people.items()
+        }
         starts[owner] = 0
-        marks = marks | {owner: position[0], _name_press_mark(owner): position[1]}
+        offsets = offsets | {owner: position[0], _name_press_offset(owner): position[1]}
         histories = await asyncio.gather(
-            *(client.read_history(user, max(starts[user], marks.get(user, 0))) for user in starts)
+            *(client.read_history(user, max(starts[user], offsets.get(user, 0))) for user in starts)
         )
-        # Each ID has the event's user and source, and the marks that move to it.
+        # Each ID has the event's user and source, and the offsets that move to it.
         sources: dict[int, tuple[str, discord.Message | _Press | PrivateMessage]] = {}
         moved: dict[int, list[str]] = defaultdict(list)
         for invitation in client.invitations:
-            if (number := int(invitation.id)) > marks.get(_INVITATION_MARK, marks[_START_MARK]):
-                moved[number].append(_INVITATION_MARK)
+            if (number := int(invitation.id)) > offsets.get(
+                _INVITATION_OFFSET, offsets[_START_OFFSET]
+            ):
+                moved[number].append(_INVITATION_OFFSET)
                 if invitation.user not in starts:
                     sources[number] = ("", invitation)
         for user, history in zip(starts, histories, strict=True):
@@ -320,16 +324,19 @@ class DiscordBot(Bot):
                 sources[message.id] = (user, message)
                 moved[message.id].append(user)
             for press in client.presses[user]:
-                if press.id > max(starts[user], marks.get(_name_press_mark(user), 0)):
+                if press.id > max(starts[user], offsets.get(_name_press_offset(user), 0)):
                     sources[press.id] = (user, press)
-                    moved[press.id].append(_name_press_mark(user))
+                    moved[press.id].append(_name_press_offset(user))
         events = []
         for number in sorted(moved):
-            marks |= dict.fromkeys(moved[number], number)
+            offsets |= dict.fromkeys(moved[number], number)
             if number in sources:
-                others = dict(marks)
-                position = (others.pop(owner), others.pop(_name_press_mark(owner)))
-                event = self._build_event(number, position, others)
+                person_offsets = dict(offsets)
+                position = (
+                    person_offsets.pop(owner),
+                    person_offsets.pop(_name_press_offset(owner)),
+                )
+                event = self._build_event(number, position, person_offsets)
                 events.append(self._parse_source(client, event, *sources[number]))
         return events
 
@@ -439,7 +446,7 @@ def _quote_message(message: discord.Message) -> str:
     return format_quote("\n".join(filter(None, map(_name_mentions, sources))), names)
 
 
-def _name_press_mark(user: str) -> str:
+def _name_press_offset(user: str) -> str:
     return f"press{user}"
 
 

@@ -196,16 +196,16 @@ class TelegramBot(Bot):
 
     def _fetch_events(self, cursor: str) -> list[Event]:
         offset = self._get_offset(cursor)
-        joined = self._parse_marks(cursor) if offset else {}
+        last_numbers = self._parse_offsets(cursor) if offset else {}
         updates = self._awaited.pop(cursor, None) or self._fetch_updates(offset)
-        events, open_parts = self._join_updates(updates, joined)
+        events, open_parts = self._join_updates(updates, last_numbers)
         if any(PAIRING_MESSAGE.fullmatch(event.text) for event in events if not event.user):
             sleep_ms(_PAIRING_WAIT_MS)  # The next request would take the code from its machine.
         awaited_parts = None
         while open_parts and open_parts != awaited_parts:
             awaited_parts = open_parts
             sleep_ms(_PART_WAIT_MS)
-            events, open_parts = self._join_updates(self._fetch_updates(offset), joined)
+            events, open_parts = self._join_updates(self._fetch_updates(offset), last_numbers)
             if self.account.user not in open_parts and any(
                 event.has_content and not (event.user or event.invitation) for event in events
             ):
@@ -213,24 +213,24 @@ class TelegramBot(Bot):
         return events
 
     def _join_updates(
-        self, updates: list[Json], joined: Mapping[str, int]
+        self, updates: list[Json], last_numbers: Mapping[str, int]
     ) -> tuple[list[Event], dict[str, _OpenPart]]:
         """Join each user's split texts and albums, at the place of their first part.
 
         Args:
             updates: The updates, oldest first.
-            joined: For each user, the number of the last part that an earlier event contained.
+            last_numbers: For each user, the number of the last part in an earlier event.
 
         Returns:
             An event for each update, and each user's last message if more of it may follow.
         """
         events: list[Event] = []
         open_parts: dict[str, _OpenPart] = {}
-        last_parts: dict[int, dict[str, int]] = {}  # The addition to `joined`, by an event's place.
+        last_parts: dict[int, dict[str, int]] = {}  # More of those, by an event's place.
         for update in updates:
             number, user = update["update_id"], _get_sender(update)
             event = empty = Event(self.identify_event(number), "")
-            if user and number > joined.get(user, -1):
+            if user and number > last_numbers.get(user, -1):
                 event = self._parse_update(empty, update, user)
             if event.has_content:
                 place, message = len(events), update.get("message", {})
@@ -245,9 +245,9 @@ class TelegramBot(Bot):
             events.append(event)
         day = self._clock.wall_ms() // DAY_MS
         for place, update in enumerate(updates):
-            number, marks = update["update_id"], {**joined, **last_parts.get(place, {})}
-            joined = {user: last for user, last in marks.items() if last > number}
-            cursor = self._build_event(number, (number + 1, day), joined).cursor
+            number, offsets = update["update_id"], {**last_numbers, **last_parts.get(place, {})}
+            last_numbers = {user: last for user, last in offsets.items() if last > number}
+            cursor = self._build_event(number, (number + 1, day), last_numbers).cursor
             events[place] = events[place]._replace(cursor=cursor)
         return events, open_parts
 

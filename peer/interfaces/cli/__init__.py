@@ -59,7 +59,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "status": "Show a peer's health and pending work on one screen",
         "web": "Open the dashboard in a browser",
         "doctor": "Check the folder, keys, database and clock; suggest fixes",
-        "backup": "Save all to one file; `peer restore` brings it back",
+        "backup": "Save this machine; `peer restore` brings it back",
         "run": "Sync as soon as messages arrive; `peer tick` syncs once",
     },
     "Governance": {

@@ -29,7 +29,8 @@ from soma_protocol.errors import UsageError
             ["turn"],
             "add_routine",
             "Set a reminder, which keeps this request open, or recurring work. Make `text` a"
-            " complete instruction; your final text then goes to your owner. Give either `at`"
+            " complete instruction; your final text then goes to your owner, or to the colleague"
+            " who asked. Give either `at`"
             " (once, local time: 'friday 09:00', '2027-03-05 14:30', or a delay: 30m, 2d) or"
             " `every` (6h, or cron in local time: '0 9 * * mon').",
         )

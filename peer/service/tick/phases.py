@@ -352,7 +352,7 @@ def _share_inbox(tick: Tick) -> None:
         return
     neighbours = filter(None, map(home.neighbours.all().get, machines))
     states = [(row.name, row.epoch, row.state == "dead") for row in neighbours]
-    full = [  # A machine's cursor waits while its send window is full.
+    blocked_addresses = [  # A machine's cursor waits while its send window is full.
         address
         for address in home.sent.list_pending_audiences()
         if peer.short_name(address) in machines
@@ -360,7 +360,7 @@ def _share_inbox(tick: Tick) -> None:
     ]
 
     def summarize() -> str:
-        return ascii((machines, states, full, home[InboxStore].get_last_row_ids()))
+        return ascii((machines, states, blocked_addresses, home[InboxStore].get_last_row_ids()))
 
     if summarize() != home.state.get(state_keys.INBOX_STAMP):
         from peer.bus.mail.shared_inbox import share_inbox

@@ -16,7 +16,8 @@ from tests.support.agent_commands import list_agent_commands
 _FOR_USERS = (
     "init, join, run, web, halt, resume, member invite, member admit, member revoke, "
     "member leave, member repair, network move, network inspect, network link add, "
-    "channel add, channel remove, config set, config show, message quarantine list, "
+    "channel add, channel invite, channel list, channel remove, backup, restore, "
+    "config set, config show, message quarantine list, "
     "charter sign, charter goal add, approve, steward backup, squad add"
 )
 _FOR_AGENTS = (

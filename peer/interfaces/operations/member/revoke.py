@@ -79,7 +79,7 @@ def revoke(
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope) if scope else default_scope
     agents = list_hosted_agents(signing, keys, resolved_scope)
-    _receive_pending(signing.home)  # Files that a revoked key has signed are refused.
+    gaps = _receive_pending(signing.home)  # Files that a revoked key has signed are refused.
     kept_until = None
     if machine := _find_owned_machine(signing, subject, keys):
         kept_until = signing.clock.wall_ms() + 1 if stolen_ms is None else stolen_ms
@@ -127,7 +127,7 @@ def revoke(
         for squad in squads
     )
     lines += _describe_kept(subject, kept_until, is_stolen=stolen is not None)
-    return Result(value, [*lines, *_describe_exposure(signing, after)])
+    return Result(value, [*lines, *_describe_exposure(signing, after)], gaps)
 
 
 def _describe_kept(subject: str, kept_until: int | None, *, is_stolen: bool) -> Iterator[str]:
@@ -170,16 +170,20 @@ def _parse_past_time_ms(text: str, now_ms: int) -> int:
     )
 
 
-def _receive_pending(home: str) -> None:
-    """Fetch the agents' copies and the shared inbox for each machine's peer in a `PEER_HOME`."""
+def _receive_pending(home: str) -> list[str]:
+    """Fetch the copies and the shared inbox of a home's machines, and describe each failure."""
+    gaps = []
     for folder, identity in list_identities(home, "peers", errors=[]):
         if find_host_folder(folder) is None:
-            with suppress(SomaError):
+            try:
                 host = open_peer(folder, identity, defer_key=True)
                 with closing(host.home):
                     refresh_copies(host)
                     if len(list_inbox_machines(host)) > 1:
                         fetch_presence(host)
+            except SomaError as error:  # A revocation must not wait for that.
+                gaps.append(f"{identity.name} could not fetch the last reports: {error.problem}")
+    return gaps
 
 
 def _find_owned_machine(signing: SigningSession, subject: str, keys: Collection[str]) -> str:

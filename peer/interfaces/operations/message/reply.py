@@ -94,7 +94,7 @@ def alert(
 ) -> Result[Sent]:
     """Alert all peers, or one, to a problem, or resolve an alert.
 
-    Other peers see the alert in `peer status` until it is resolved; a critical alert needs a human.
+    Its recipients see it in `peer status` until it is resolved; a critical alert needs a human.
     Failed self-checks (settings `checks.*`) are published and resolved automatically.
 
     Args:

@@ -27,9 +27,9 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 )
 @click.option("--remote", is_flag=True, help="Only restore the git remote's ref, not the home")
 def command(invocation: Invocation, remote: bool) -> None:
-    """Recover a peer after its home was damaged, lost or restored from a backup.
+    """Recover a peer after its home was damaged, lost or put back by another program.
 
-    Run this if another program has restored a home, which a peer cannot always detect. Unconfirmed
+    A peer cannot always detect the last case. `peer restore` does this by itself. Unconfirmed
     messages are sent again, items that other peers still have are received again, and nothing is
     processed twice. A damaged database is kept, and its readable rows are recovered.
 
