@@ -161,7 +161,7 @@ class _Client(discord.Client):
 class DiscordBot(Bot):
     """A bot on Discord. A cursor holds the IDs of the owner's last message and last press.
 
-    Its offsets hold the same for each person, even a removed one, the ID of the last invitation, and
+    Its offsets hold the same for each person, also if removed, the ID of the last invitation, and
     the ID at which the reading began.
     """
 
