@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 import stat
 import tarfile
 from collections import Counter, defaultdict
@@ -28,9 +27,11 @@ from peer.platform.untrusted_trees import OpenDirectory, open_parent, open_tree
 
 END_OF_ARCHIVE = bytes(2 * tarfile.BLOCKSIZE)
 _CHUNK_BYTES = 1 << 20
+_HOLE = bytes(_CHUNK_BYTES)
 _MAX_DEPTH = 100
 _MAX_LISTINGS = 3
 _MAX_HOLE_BYTES = 1 << 30
+_READ_ONLY_FOR_ALL = 0o444
 _DATABASE_ATTEMPTS = 5
 _DATABASE_RETRY_MS = 100
 
@@ -126,7 +127,7 @@ class TreePacker:
         for _ in range(_MAX_LISTINGS):
             names = {entry.name for entry in directory.scan()} - done
             # git's references come before their objects, and a database before its log.
-            for name in sorted(names, key=lambda name: (name == "objects", name)):
+            for name in sorted(names, key=lambda name: (name.startswith("objects"), name)):
                 if name not in done:
                     done.add(name)
                     yield from self._pack_entry(directory, name, prefix + name, done)
@@ -166,14 +167,20 @@ class TreePacker:
         with directory.open_file(name) as file:
             status = os.fstat(file.fileno())
             stored_bytes = 512 * getattr(status, "st_blocks", status.st_size)
-            if status.st_nlink > 1 and not self.min_link_depth:
+            # A local clone of git shares its objects, which have the mode of no secret.
+            is_public = stat.S_IMODE(status.st_mode) == _READ_ONLY_FOR_ALL
+            companions = {name + suffix for suffix in COMPANION_SUFFIXES}
+            if status.st_nlink > 1 and not (self.min_link_depth or is_public):
                 self._hard_links[status.st_dev, status.st_ino, status.st_nlink].append(path)
             elif status.st_size > _MAX_HOLE_BYTES + 100 * stored_bytes:
                 self._omit(_SPARSE, path)
-            elif is_database(file):
-                done.update(name + suffix for suffix in COMPANION_SUFFIXES)
+            elif not is_database(file):
+                yield from self._pack_content(path, file, status)
+            elif done.isdisjoint(companions):
+                done.update(companions)
                 yield from self._pack_database(directory, name, path, file)
-            else:
+            else:  # Its log is stored already, and a restore refuses a second entry of one name.
+                self._omit(_CHANGED, path)
                 yield from self._pack_content(path, file, status)
 
     def _pack_hard_link(self, path: str, identity: tuple[int, int]) -> Iterator[bytes]:
@@ -257,9 +264,16 @@ def unpack_member(archive: tarfile.TarFile, member: tarfile.TarInfo, root: str, 
             source = archive.extractfile(member)
             assert source is not None
             with parent.create_file(name) as file:
-                shutil.copyfileobj(source, file, _CHUNK_BYTES)
+                while chunk := source.read(_CHUNK_BYTES):
+                    if chunk == _HOLE:
+                        file.seek(len(chunk), os.SEEK_CUR)
+                    else:
+                        file.write(chunk)
+                file.truncate()
                 file.flush()
                 set_file_mode(file.fileno(), member.mode & 0o777)
-                with suppress(OverflowError, ValueError):  # An agent can set any time.
-                    os.utime(os.path.join(root, path), (member.mtime, member.mtime))
+                # An agent can set any time, and nest a file deeper than a path may be long.
+                target = file.fileno() if os.utime in os.supports_fd else os.path.join(root, path)
+                with suppress(OverflowError, ValueError):
+                    os.utime(target, (member.mtime, member.mtime))
                 sync_file(file.fileno())

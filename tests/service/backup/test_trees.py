@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from peer.platform import sqlite_files
+from peer.platform.untrusted_trees import open_parent
 from peer.service.backup.trees import END_OF_ARCHIVE, Omissions, TreePacker, unpack_member
 from tests.support.homes.ledger import OWNER, TRANSFER, sum_accounts
 from tests.support.processes import ChildProcess
@@ -98,3 +99,56 @@ def test_database_is_consistent_although_it_is_written_during_each_copy(
         copy, omissions = copy_tree(source)
     assert not list(omissions.describe())
     assert sum_accounts(copy / "books.db") == (2, 0)
+
+
+def test_file_beyond_the_longest_path_is_restored(source: Path) -> None:
+    """BACKUP-6."""
+    path = "/".join(["d" * 200] * 25)
+    with open_parent(str(source), f"{path}/note", creates=True) as (parent, name):
+        parent.write(name, b"deep", 0o600)
+    copy, _ = copy_tree(source)
+    with open_parent(str(copy), f"{path}/note") as (parent, name):
+        assert parent.read(name, 10) == b"deep"
+
+
+@pytest.mark.parametrize(("name", "is_late"), [("objects", False), ("books.db", True)])
+def test_log_that_comes_before_its_database_is_stored_once(
+    source: Path, name: str, is_late: bool
+) -> None:
+    """BACKUP-3."""
+    (source / f"{name}-wal").write_text("log")
+
+    def create_database() -> None:
+        if not (source / name).exists():
+            (source / name).write_bytes(b"SQLite format 3\0")
+
+    if not is_late:
+        create_database()
+    copy, omissions = copy_tree(source, create_database)
+    assert sorted(os.listdir(copy)) == [name, f"{name}-wal"]
+    assert len(list(omissions.describe())) == is_late
+
+
+def test_holes_of_a_file_take_no_room_after_a_restore(source: Path) -> None:
+    with (source / "image").open("wb") as file:
+        file.seek(4 << 20)
+        file.write(b"middle")
+        file.truncate(12 << 20)
+    copy, _ = copy_tree(source)
+    assert (copy / "image").read_bytes() == (source / "image").read_bytes()
+    assert (copy / "image").stat().st_blocks <= (source / "image").stat().st_blocks + (
+        2 << 20
+    ) / 512
+
+
+@pytest.mark.parametrize(("mode", "is_stored"), [(0o444, True), (0o400, False), (0o644, False)])
+def test_hard_link_is_stored_only_if_public_and_read_only_like_an_object_of_git(
+    source: Path, mode: int, is_stored: bool
+) -> None:
+    """BACKUP-4."""
+    original = source.with_name("original")
+    original.write_text("content")
+    original.chmod(mode)
+    (source / "object").hardlink_to(original)
+    copy, _ = copy_tree(source)
+    assert (copy / "object").exists() == is_stored
