@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.description import describe_grants
@@ -27,9 +27,11 @@ from peer.home.storage.location import check_home_location
 from peer.membership.repair import refill_shared_folder, repair_remote
 from peer.platform.drives import is_inside
 from peer.service.backup.restoring import forget_restoration
+from peer.service.backup.writing import list_absent_agents
 from peer.service.scheduling.install import install_schedule
 from peer.service.scheduling.service import start_service
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.verify_documents import verify_network_marker
 from peer.trust.people import list_joined
 from soma_protocol.errors import ShareError, SomaError, UsageError
@@ -46,6 +48,19 @@ class Review:
     """
 
     changes: list[str]
+    warnings: list[str]
+
+
+@record
+class Resumption:
+    """The outcome of the owner's confirmation.
+
+    Attributes:
+        absent_agents: The machine of each of the owner's agents that is not restored, by name.
+        warnings: A sentence for each thing that is left to do.
+    """
+
+    absent_agents: dict[str, str]
     warnings: list[str]
 
 
@@ -118,15 +133,16 @@ def review_restore(home: str) -> Review:
                         changes += ["", f"resume {agent.name} in {directory}"]
                         changes += describe_permissions(host, agent)
     warnings += [
-        "these rules and people are those of the backup; you may have removed some since",
+        "these rules and people are those of the backup. If you have removed some since, stop and "
+        "first run `peer agent pause NAME` or `peer channel remove NAME`",
         "calls for earlier work will need your approval, and rules' daily limits start used up",
         "continue only if the old machine is OFF for good, or both would act",
     ]
     return Review(changes, warnings)
 
 
-def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> list[str]:
-    """Repair and resume the peers of a restored home, install its job, and return any warnings.
+def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
+    """Repair and resume the peers of a restored home, and install its job.
 
     Raises:
         ShareError: A shared folder cannot be used. The peers stay paused.
@@ -143,6 +159,14 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> list[str]:
         with closing(open_home_in(folder)) as database:
             end_restore_pause(database, clock.wall_ms())
     warnings = []
+    absent_agents: dict[str, str] = {}
+    for folder in machine_folders:
+        with _open(folder) as host:
+            with suppress(SomaError):  # The next tick reports a folder that cannot be read.
+                refresh_documents(host)
+            for name, machine in list_absent_agents(host).items():
+                absent_agents[name] = machine
+                warnings.append(_describe_absence(host, name, machine))
     try:
         for folder in machine_folders:
             if marks.has_mark(folder, marks.SCHEDULED):
@@ -151,7 +175,16 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> list[str]:
     except SomaError as error:
         warnings.append(f"nothing wakes the agents ({error}); solve that, and run `peer setup`")
     forget_restoration(home)
-    return warnings
+    return Resumption(absent_agents, warnings)
+
+
+def _describe_absence(host: LocalPeer, name: str, machine: str) -> str:
+    move = f"`peer agent move {name} DIR`"
+    if machine != host.name:
+        return f"{name} is an agent of {machine}; if that is lost too, try {move}"
+    if list_other_machines(host):
+        return f"{name} is newer than the backup; get a copy of it with {move}"
+    return f"{name} is newer than the backup, and is lost; run `peer member revoke {name}`"
 
 
 def _list_machine_folders(home: str) -> list[str]:

@@ -36,7 +36,7 @@ from peer.home.agent_access import HOME_ENTRIES, STAGING
 from peer.home.agent_facts import is_agent_home
 from peer.home.clock import Clock
 from peer.home.config.settings_editor import update_settings
-from peer.home.storage import Home, open_home_in, paths
+from peer.home.storage import Home, open_home_in, paths, state_keys
 from peer.platform.deletion import delete_tree
 from peer.platform.drives import is_inside
 from peer.service.backup import manifest as layout
@@ -161,7 +161,7 @@ def _restore_archive(
                     undo.callback(delete_tree, root)
                     paths.make_private_folder(root)
                 omissions = _unpack(archive, members, roots)
-                _adapt_home(draft, home, manifest, directories, clock)
+                omissions += _adapt_home(draft, home, manifest, directories, clock)
                 restoration = Restoration(backup_id, manifest.created_at, directories, omissions)
                 record = json.dumps(restoration).encode()
                 paths.write_private(os.path.join(home, STAGING, _RECORD_FILE), record)
@@ -257,8 +257,9 @@ def _is_restorable(home_entry: str) -> bool:
 
 def _adapt_home(
     draft: str, home: str, manifest: Manifest, directories: Mapping[str, str], clock: Clock
-) -> None:
-    """Pause the peers of an unpacked home, and give it this machine's paths."""
+) -> list[str]:
+    """Pause an unpacked home, adapt its paths, and return a sentence for those that remain."""
+    notes: list[str] = []
     try:
         paths.refuse_old_home(draft)
     except SomaError as error:
@@ -282,11 +283,33 @@ def _adapt_home(
                 pause_for_restore(database, clock.wall_ms())
                 if is_agent_home(database):
                     _adapt_agent(folder, database, moves)
+                    if path := _find_former_path(database, manifest, moves):
+                        notes.append(
+                            f"not adapted: {path} in the agent.toml of {identity.name}; correct "
+                            f"it, and after the restore run `peer agent add {identity.name}`"
+                        )
     for secret in manifest.secrets:
         name = f"key-setting-{hashlib.sha256(secret.setting.encode()).hexdigest()[:16]}"
         folder = os.path.join(draft, "peers", secret.folder)
         paths.write_private(os.path.join(folder, name), secret.value.encode())
         update_settings(folder, {secret.setting: os.path.join(home, "peers", secret.folder, name)})
+    return notes
+
+
+def _find_former_path(database: Home, manifest: Manifest, moves: Mapping[str, str]) -> str:
+    """Return a path in an agent's confirmed definition that now leads to the wrong place, or ""."""
+    definition = (database.state.get(state_keys.AGENT_DEFINITION) or b"").decode(errors="replace")
+    for old, new in moves.items():
+        meanings = {old: old}
+        if old.startswith(manifest.user_directory + os.sep):
+            short = "~" + old.removeprefix(manifest.user_directory)
+            meanings[short] = _move_path(_get_user_move(manifest), old)
+        for path, meaning in meanings.items():
+            if meaning != new and re.search(
+                rf"(?<![\w/.-]){re.escape(path)}(?![\w.-])", definition
+            ):
+                return path
+    return ""
 
 
 def _adapt_agent(folder: str, database: Home, moves: Mapping[str, str]) -> None:

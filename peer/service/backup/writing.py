@@ -22,7 +22,7 @@ from peer.engines.environment import load_account
 from peer.engines.providers import list_key_sources
 from peer.home import keychain, keys, lock
 from peer.home.agent_access import HOME_ENTRIES, STAGING
-from peer.home.agent_facts import is_agent_home
+from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.clock import Clock, Entropy
 from peer.home.config.channel_settings import list_token_sources
 from peer.home.config.settings import resolve_settings
@@ -36,6 +36,8 @@ from peer.service.backup import manifest as layout
 from peer.service.backup.envelope import is_envelope, write_envelope
 from peer.service.backup.manifest import Manifest, NamedSecret
 from peer.service.backup.trees import END_OF_ARCHIVE, Omissions, TreePacker, pack_bytes
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import may_inherit_agent
 from soma_protocol.errors import HomeError, NotFoundError, SomaError, UsageError
 from soma_protocol.records import record
 
@@ -113,6 +115,19 @@ def write_backup(
     return BackupReport(names, size_bytes, contents.notes, not contents.omissions.has_failures)
 
 
+def list_absent_agents(host: LocalPeer) -> dict[str, str]:
+    """Return the machine of each agent of this machine's user that its home lacks, by name."""
+    if (roster := get_authorization(host).roster) is None:
+        return {}
+    present = {os.path.basename(each).partition(".")[0] for each in list_agent_folders(host.folder)}
+    return {
+        member.name: member.host
+        for member in roster.members
+        if member.active and member.host and member.name not in present
+        if may_inherit_agent(roster, member.host, host.name)
+    }
+
+
 def _require_replaceable(path: str) -> None:
     if os.path.isfile(path):
         with open(path, "rb") as file:
@@ -146,6 +161,11 @@ class _Contents:
                 self._add_named_secrets(peer, folder)
                 if is_agent_home(peer.home):
                     self._add_agent(peer.name, folder, load_agent_config(peer.home))
+                elif find_host_folder(folder) is None:
+                    self.notes += (
+                        f"left out, except for any copy here: {name}, an agent of {machine}"
+                        for name, machine in list_absent_agents(peer).items()
+                    )
         manifest = Manifest(
             format=1,
             created_at=self._clock.wall_ms(),

@@ -17,6 +17,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.connections.clients import open_transport, send_approved_calls
+from peer.agents.replication.copies import find_copy
 from peer.agents.runner import launcher
 from peer.agents.runner.launcher import start_turn
 from peer.channels.bots.accounts import list_accounts
@@ -402,3 +403,56 @@ def test_hostile_archive_plants_no_file(
     assert machine.run(command, stdin=PASSPHRASE).exit_code in (1, 6)
     files = {path.name for path in list_paths(tmp_path) if not path.is_dir()}
     assert files <= {"backup", "setup.lock"}
+
+
+def test_agent_of_another_machine_is_named_and_can_be_moved_from_its_copy(site: Site) -> None:
+    """BACKUP-1."""
+    server = site.laptop.invite("server", "--mine")
+    (server.base / "watcher").mkdir()
+    server("agent", "add", "watcher", str(server.base / "watcher"), "--run", "cat", "--yes")
+    server("tick")
+    site.laptop("member", "admit", "watcher")
+    for machine in (site.laptop, server) * 3:
+        machine("tick", "--all")
+    assert "watcher" in str(site.back_up()["omissions"])
+    machine = site.replace_machine()
+    result = machine("restore", str(site.file), *site.options, "--yes", "--json")
+    assert result.json["absent_agents"] == {"watcher": "server"}
+    with machine.open("kay") as host:
+        assert find_copy(host, "watcher")
+
+
+def test_agent_that_was_added_after_the_backup_is_named(site: Site) -> None:
+    """BACKUP-8."""
+    site.back_up()
+    site.laptop.add_agent("helper")
+    machine = site.replace_machine(keeps_folder=True)
+    result = machine("restore", str(site.file), *site.options, "--yes", "--json")
+    assert result.json["absent_agents"] == {"helper": "kay"}
+
+
+@pytest.mark.parametrize(
+    ("prefix", "moves_agents", "is_named"),
+    [("{base}", False, True), ("~", False, False), ("~", True, True)],
+)
+def test_definition_that_names_a_former_place_is_reported(
+    site: Site, prefix: str, moves_agents: bool, is_named: bool
+) -> None:
+    """BACKUP-6."""
+    command = f"cat {prefix.format(base=site.laptop.base)}/books/answer"
+    (site.directory / "agent.toml").write_text(f'run = "{command}"\n')
+    site.laptop("agent", "add", "books", "--yes")
+    site.back_up()
+    options = ("--agents", str(site.base / "agents")) if moves_agents else ()
+    result = site.replace_machine()("restore", str(site.file), *site.options, *options, "--json")
+    assert ("agent.toml" in str(result.json["omissions"])) == is_named
+
+
+def test_agent_that_the_owner_pauses_before_the_confirmation_stays_paused(site: Site) -> None:
+    """BACKUP-7."""
+    site.back_up()
+    machine = site.replace_machine()
+    site.restore(machine)
+    machine("agent", "pause", "books")
+    machine("restore", "--yes")
+    assert [row["state"] for row in machine("agent", "list", "--json").json] == ["paused"]

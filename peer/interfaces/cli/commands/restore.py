@@ -74,19 +74,23 @@ def command(
         _print_contents(restoration)
     is_paused = file is not None and not (yes or is_terminal(sys.stdin))
     lines = ["everything is paused", "next, once the old machine is off: peer restore"]
+    absent_agents: dict[str, str] = {}
     if not is_paused:
         review = review_restore(home)
         try:
             confirm_changes(review.changes, review.warnings, yes=yes, default=False, width=_WIDTH)
         except click.ClickException as error:
             raise click.ClickException("; ".join(lines)) from error
-        for warning in confirm_restore(home, clock, SystemEntropy()):
+        resumption = confirm_restore(home, clock, SystemEntropy())
+        absent_agents = resumption.absent_agents
+        for warning in resumption.warnings:
             output.print_warning(warning)
         lines = ["the machine runs again", "next: peer tick --all, and then peer approve"]
     directories = restoration.directories if restoration else {}
     value = {
         "paused": is_paused,
         "agents": {folder.partition(".")[0]: path for folder, path in directories.items()},
+        "absent_agents": absent_agents,
         "omissions": restoration.omissions if restoration else [],
     }
     output.print_committed(invocation, value, lambda: lines)
