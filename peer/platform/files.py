@@ -34,12 +34,18 @@ __all__ = [
     "SAFE_OPEN_FLAGS",
     "is_folder",
     "set_file_mode",
+    "set_file_time",
     "start_writeback",
     "sync_file",
 ]
 
 HAS_PERMISSION_BITS = sys.platform != "win32"
 CAN_RENAME_OPEN_FILES = sys.platform != "win32"
+
+
+def set_file_time(descriptor: int, path: str, time_s: float) -> None:
+    """Set an open file's times. Its path, which may be too long, is used only on Windows."""
+    os.utime(descriptor if os.utime in os.supports_fd else path, (time_s, time_s))
 
 
 def sync_folder(path: str) -> None:

@@ -17,7 +17,7 @@ from typing import IO
 
 from peer.home.clock import sleep_ms
 from peer.home.text import format_count
-from peer.platform.files import is_folder, set_file_mode, sync_file
+from peer.platform.files import is_folder, set_file_mode, set_file_time, sync_file
 from peer.platform.sqlite_files import (
     COMPANION_SUFFIXES,
     is_database,
@@ -272,8 +272,6 @@ def unpack_member(archive: tarfile.TarFile, member: tarfile.TarInfo, root: str, 
                 file.truncate()
                 file.flush()
                 set_file_mode(file.fileno(), member.mode & 0o777)
-                # An agent can set any time, and nest a file deeper than a path may be long.
-                target = file.fileno() if os.utime in os.supports_fd else os.path.join(root, path)
-                with suppress(OverflowError, ValueError):
-                    os.utime(target, (member.mtime, member.mtime))
+                with suppress(OverflowError, ValueError):  # An agent can set any time.
+                    set_file_time(file.fileno(), os.path.join(root, path), member.mtime)
                 sync_file(file.fileno())
