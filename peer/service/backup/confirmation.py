@@ -115,6 +115,11 @@ def review_restore(home: str) -> Review:
                     f"if {share} is only unmounted, stop and mount it; --network DIR names "
                     "another place. A new folder lacks the halts and revocations since the backup"
                 )
+                if list_other_machines(host):
+                    warnings.append(
+                        "let your remaining machines tick before you add or revoke a member; they "
+                        "bring back any newer list of members, which yours would conflict with"
+                    )
             members = ", ".join(sorted(get_authorization(host).active_members))
             changes.append(f"run {host.name} in {share}, whose members were {members}")
             changes += [
@@ -164,6 +169,8 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
         with _open(folder) as host:
             with suppress(SomaError):  # The next tick reports a folder that cannot be read.
                 refresh_documents(host)
+            if not get_authorization(host).may_act:
+                warnings.append(f"{host.name} is halted, or not a member; see `peer status`")
             for name, machine in list_absent_agents(host).items():
                 absent_agents[name] = machine
                 warnings.append(_describe_absence(host, name, machine))
@@ -179,11 +186,13 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
 
 
 def _describe_absence(host: LocalPeer, name: str, machine: str) -> str:
-    move = f"`peer agent move {name} DIR`"
+    move = f"peer agent move {name} DIR"
     if machine != host.name:
-        return f"{name} is an agent of {machine}; if that is lost too, try {move}"
-    if list_other_machines(host):
-        return f"{name} is newer than the backup; get a copy of it with {move}"
+        return f"{name} is an agent of {machine}; if that is lost too, try `{move}`"
+    if others := [each.name for each in list_other_machines(host)]:
+        # A copy is forwarded only to a machine with a new key.
+        machines = " or ".join(others)
+        return f"{name} is newer than the backup; run `{move} --wait 1m` on {machines}"
     return f"{name} is newer than the backup, and is lost; run `peer member revoke {name}`"
 
 

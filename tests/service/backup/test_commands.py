@@ -456,3 +456,18 @@ def test_agent_that_the_owner_pauses_before_the_confirmation_stays_paused(site: 
     machine("agent", "pause", "books")
     machine("restore", "--yes")
     assert [row["state"] for row in machine("agent", "list", "--json").json] == ["paused"]
+
+
+def test_halt_since_the_backup_is_reported(site: Site) -> None:
+    """BACKUP-8."""
+    site.back_up()
+    site.laptop("halt")
+    machine = site.replace_machine(keeps_folder=True)
+    result = machine("restore", str(site.file), *site.options, "--yes")
+    assert "peer status" in result.stderr
+
+
+@pytest.mark.parametrize(("passphrase", "warns"), [("1234", True), (PASSPHRASE, False)])
+def test_short_passphrase_gets_a_warning(site: Site, passphrase: str, warns: bool) -> None:
+    result = site.laptop("backup", str(site.file), "--passphrase-file", "-", stdin=passphrase)
+    assert bool(result.stderr) == warns

@@ -13,6 +13,8 @@ from peer.interfaces.cli.passphrases import BACKUP_PASSPHRASE_OPTION, obtain_bac
 from peer.interfaces.formatting import output
 from peer.service.backup.writing import write_backup
 
+_SHORT_PASSPHRASE_CHARS = 12
+
 
 @click.command(
     cls=PeerCommand,
@@ -40,6 +42,8 @@ def command(invocation: Invocation, file: str, passphrase_file: str | None) -> N
     summary = f"wrote the home and {agents} to {file} ({report.size_bytes / 2**20:.1f} MiB)"
     lines = [summary, *report.omissions]
     output.print_committed(invocation, value, lambda: map(output.sanitize_line, lines))
+    if len(passphrase) < _SHORT_PASSPHRASE_CHARS:
+        output.print_warning("a thief could guess so short a passphrase; use several random words")
     if not report.is_complete:
         output.print_warning(
             "the backup lacks files that could not be read; fix that and repeat it"

@@ -85,7 +85,7 @@ def command(
         absent_agents = resumption.absent_agents
         for warning in resumption.warnings:
             output.print_warning(warning)
-        lines = ["the machine runs again", "next: peer tick --all, and then peer approve"]
+        lines = ["the restore is finished", "next: peer tick --all, and then peer approve"]
     directories = restoration.directories if restoration else {}
     value = {
         "paused": is_paused,
