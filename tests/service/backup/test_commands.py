@@ -25,6 +25,7 @@ from peer.home import keychain, keys, marks
 from peer.home.clock import SystemEntropy
 from peer.interfaces.chat.reading import read_chats
 from peer.service.backup import confirmation, envelope, restoring
+from peer.service.scheduling import service
 from peer.service.tick import jobs
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
@@ -163,6 +164,11 @@ def test_call_that_was_approved_in_the_backup_needs_a_new_decision(site: Site) -
 
 def test_nothing_runs_until_the_owner_confirms(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """BACKUP-7."""
+    # A real service, which `setup` asks for, would race for the turn after the confirmation.
+    monkeypatch.setattr(service, "start_user_process", lambda *_: None)
+    monkeypatch.setattr(
+        service, "wait_for_service", partial(service.wait_for_service, timeout_ms=0)
+    )
     ask(site.laptop)
     site.laptop("tick")
     site.back_up()
