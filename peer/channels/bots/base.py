@@ -279,17 +279,22 @@ class Bot(ABC):
         "" and the cursor of another bot or pairing stand for the time of the pairing.
         """
         events = [] if self._is_superseded else self._fetch_events(cursor)
-        if self.account.paired_at and events:
+        if events or self._is_superseded:
+            self.require_latest_pairing()
+        return [
+            Event(event.id, event.cursor) if PAIRING_MESSAGE.fullmatch(event.text) else event
+            for event in events
+        ]
+
+    def require_latest_pairing(self) -> None:
+        """Raise `SendError` if the service has a later pairing, or cannot be asked (NOTIFY-31)."""
+        if self.account.paired_at and not self._is_superseded:
             self._is_superseded = self.fetch_pairing_time() > self.account.paired_at
         if self._is_superseded:
             raise SendError(
                 "the bot was paired again, so this machine no longer reads it",
                 f"to read it here, run `peer channel add {self.account.service}`",
             )
-        return [
-            Event(event.id, event.cursor) if PAIRING_MESSAGE.fullmatch(event.text) else event
-            for event in events
-        ]
 
     @abstractmethod
     def wait(self, cursor: str) -> None:

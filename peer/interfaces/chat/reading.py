@@ -141,18 +141,25 @@ def _skip_events_before_restore(chat: Chat) -> bool:
     A restored cursor is old, so they would become new requests, which are not in doubt (BACKUP-8).
     """
     restored_at = chat.peer.home.state.get(RESTORED_AT)
-    if restored_at <= max(chat.bot.account.paired_at, chat.load().restored_at):
+    if restored_at <= chat.load().restored_at:
         return True
+    chat.bot.require_latest_pairing()  # Otherwise the notice would ask for messages in vain.
     people = _open_people(chat).values()
-    for _ in range(_MAX_PAGES):
-        if events := chat.bot.receive(chat.load().cursor):
-            chat.save(cursor=events[-1].cursor)
-        if len(events) < _LONG_PAGE_EVENTS:
-            notice = "Restored from a backup. Send any message again that is still unanswered."
-            for each in (*people, chat):
-                each.save(format_reply(notice), restored_at=restored_at, drafts=[])
-            return True
-    return False
+    if restored_at > chat.bot.account.paired_at:  # A later pairing passes over them itself.
+        for _ in range(_MAX_PAGES):
+            if events := chat.bot.receive(chat.load().cursor):
+                chat.save(cursor=events[-1].cursor)
+            if len(events) < _LONG_PAGE_EVENTS:
+                break
+        else:
+            return False
+    elif not chat.load().cursor:  # The backup did not have this chat.
+        chat.save(restored_at=restored_at)
+        return True
+    notice = "Restored from a backup. Send any message again that is still unanswered."
+    for each in (*people, chat):
+        each.save(format_reply(notice), restored_at=restored_at, drafts=[])
+    return True
 
 
 def _receive_events(chat: Chat) -> list[Event]:

@@ -12,11 +12,13 @@ from peer.agents.status import AgentSummary
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.senders import explain_missing_insights
 from peer.agents.workspace.omissions import list_omissions
+from peer.bus.delivery.key_state import get_pause_fix
 from peer.bus.mail.assignments import Assignment, AssignmentStore
 from peer.home.action_item import ActionItem
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.state_keys import RESTORE_PAUSE
 from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.models import make_action_item
 from peer.trust.governance.authorization import get_authorization
@@ -140,6 +142,8 @@ def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterat
         subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
         text = f"{subject} no turns: {reason}"
         remedy = _suggest_command(first, "show" if first.state == "damaged" else "log")
+        if reason == RESTORE_PAUSE:
+            remedy = get_pause_fix(reason)
         item = make_action_item(peer, "paused_agent", first.name, text, remedy)
         yield replace(item, since=first.last_turn_at or item.since)
 

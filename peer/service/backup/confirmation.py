@@ -11,11 +11,13 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from peer.agents.definition.config import load_agent_config
-from peer.agents.definition.description import describe_grants
+from peer.agents.definition.description import describe_grants, describe_routines
 from peer.agents.repair import repair_peer
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.status import list_approved_grants
 from peer.bus.delivery.key_state import end_restore_pause, is_restored
+from peer.channels.bots.accounts import open_bot
+from peer.channels.election import list_accounts_to_read
 from peer.engines.environment import record_user_environment
 from peer.home import marks
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
@@ -96,10 +98,11 @@ def set_shared_folder(home: str, share: str) -> None:
 
 
 def describe_permissions(host: LocalPeer, agent: LocalPeer) -> Iterator[str]:
-    """Yield an imperative phrase for each rule and other right that a restored agent has."""
+    """Yield an imperative phrase for each rule, other right and routine of a restored agent."""
     config = load_agent_config(agent.home)
     yield from describe_grants(host, config, config)
     yield from list_approved_grants(agent)
+    yield from describe_routines(config)
 
 
 def review_restore(home: str) -> Review:
@@ -182,6 +185,9 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
     except SomaError as error:
         warnings.append(f"nothing wakes the agents ({error}); solve that, and run `peer setup`")
     forget_restoration(home)
+    for folder in machine_folders:
+        with _open(folder) as host:
+            warnings += _list_bot_problems(host)
     return Resumption(absent_agents, warnings)
 
 
@@ -194,6 +200,16 @@ def _describe_absence(host: LocalPeer, name: str, machine: str) -> str:
         machines = " or ".join(others)
         return f"{name} is newer than the backup; run `{move} --wait 1m` on {machines}"
     return f"{name} is newer than the backup, and is lost; run `peer member revoke {name}`"
+
+
+def _list_bot_problems(host: LocalPeer) -> Iterator[str]:
+    """Yield a warning for each bot that cannot be read, as after a pairing on another machine."""
+    for account in list_accounts_to_read(host):
+        try:
+            with open_bot(account) as bot:
+                bot.require_latest_pairing()
+        except SomaError as error:
+            yield f"cannot use {account.label}: {error}"
 
 
 def _list_machine_folders(home: str) -> list[str]:

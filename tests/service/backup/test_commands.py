@@ -23,6 +23,7 @@ from peer.agents.runner.launcher import start_turn
 from peer.channels.bots.accounts import list_accounts
 from peer.home import keychain, keys, marks
 from peer.home.clock import SystemEntropy
+from peer.interfaces.chat.pairing import pair_bot
 from peer.interfaces.chat.reading import read_chats
 from peer.service.backup import confirmation, envelope, restoring
 from peer.service.scheduling import service
@@ -30,6 +31,7 @@ from peer.service.tick import jobs
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.bots.memory import MemoryPhone
+from tests.support.bots.telegram import TelegramServer
 from tests.support.moves import list_served, take_turns
 from tests.support.servers.raw_http import Request, build_response, serve_http
 
@@ -224,6 +226,52 @@ def test_chat_passes_over_the_messages_from_before_the_restore(
         phone.type("New.")
         read_chats(host)
     assert list_served(machine) == ["New."]
+
+
+def test_bot_that_was_paired_after_the_backup_is_reported_and_read_once_it_is_paired_again(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """BACKUP-8, NOTIFY-31."""
+    monkeypatch.setattr("peer.service.tick.channels._start_module", lambda *_: None)
+    with TelegramServer() as phone:
+
+        def pair(machine: Machine, name: str) -> None:
+            machine("config", "set", "telegram.url", phone.account.url)
+            with machine.open(name) as host:
+                token = phone.account.token
+                pair_bot(host, "telegram", token, lambda text: phone.type(text.split()[-1]))
+                read_chats(host)
+
+        server = site.laptop.invite("server", "--mine")
+        pair(site.laptop, "kay")
+        phone.type("/help")
+        with site.laptop.open("kay") as host:
+            read_chats(host)
+        site.back_up()
+        pair(server, "server")
+        machine, count = site.replace_machine(), len(phone.messages)
+        result = machine("restore", str(site.file), *site.options, "--yes")
+        assert "peer channel add telegram" in result.stderr
+        with machine.open("kay") as host:
+            read_chats(host)
+        assert phone.messages[count:] == []
+        assert "peer channel add telegram" in machine("channel", "list").stderr
+        pair(machine, "kay")
+        assert sum("Restored from a backup" in text for text in phone.texts) == 1
+        assert machine("channel", "list").stderr == ""
+
+
+def test_paused_machine_names_the_next_command_and_its_review_has_the_routines(site: Site) -> None:
+    """BACKUP-7."""
+    with (site.directory / "agent.toml").open("a") as file:
+        file.write('[routines.reminders]\ntext = "Remind."\nevery = "1d"\n')
+    site.laptop("agent", "add", "books", "--yes")
+    site.back_up()
+    machine = site.replace_machine()
+    site.restore(machine)
+    attention = machine("status", "attention").stdout
+    assert ("peer restore" in attention, "peer agent log" in attention) == (True, False)
+    assert "reminders" in machine("restore", code=6).stderr
 
 
 def test_job_is_installed_only_after_the_confirmation(site: Site) -> None:

@@ -128,6 +128,8 @@ def list_channels(invocation: Invocation) -> None:
     lines = lines or ["No bot is connected. Connect one with `peer channel add telegram`."]
     lines += map(_format_person, people)
     output.print_committed(invocation, {"bots": bots, "people": people}, lambda: lines)
+    for problem in host.home.problems.list_open("notification"):
+        output.print_warning(f"{problem.text!s}; {problem.remedy}")
 
 
 def _describe_person(host: LocalPeer, person: Person) -> Row:
