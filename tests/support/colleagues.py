@@ -128,8 +128,8 @@ def open_office(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cal
     monkeypatch.setattr("peer.engines.environment.start_user_process", refuse_process)
     with ExitStack() as stack:
 
-        def open(*, is_remote: bool = False) -> Office:
-            phone = MemoryPhone().install(monkeypatch)
+        def open(*, is_remote: bool = False, phone: Phone | None = None) -> Office:
+            phone = phone or MemoryPhone().install(monkeypatch)
             shop = stack.enter_context(closing(Shop(create_laptop(tmp_path, monkeypatch))))
             office = Office(shop, phone, shop.kay if is_remote else shop.host)
             office.define(DEFINITION)
