@@ -164,7 +164,8 @@ def _describe_linked_sharing(
         yield "show it no insights of linked clusters (--read-linked changes that)"
 
 
-def _list_people_risks(config: AgentConfig) -> Iterator[str]:
+def list_people_risks(config: AgentConfig) -> Iterator[str]:
+    """Yield the warnings about an agent's `people` and `approvers`."""
     if config.people:
         yield f"{', '.join(config.people)} can learn all that it knows, and make it use its rights"
     for connection in config.connections:
@@ -189,7 +190,7 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "it answers no linked cluster until you run `peer agent add` with --answer-unconfined"
     elif config.answer_linked and not config.exports_insights:
         yield "it answers no linked cluster until you run `peer agent add` with --export"
-    yield from _list_people_risks(config)
+    yield from list_people_risks(config)
     for connection in config.connections:
         yield from list_connection_risks(connection)
         if connection.mcp_command and not config.has_sandbox:

@@ -1,4 +1,4 @@
-"""Show the owner what a restored home will do, and end its pause (BACKUP-7).
+"""Show the owner a restored home's rights, and end its pause (BACKUP-7).
 
 The doubt about earlier work begins only here, because the old machine may have run until now. Each
 step can be repeated, and the record of the restore is deleted last.
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from peer.agents.definition.config import load_agent_config
-from peer.agents.definition.description import describe_grants, describe_routines
+from peer.agents.definition.description import describe_grants, describe_routines, list_people_risks
 from peer.agents.repair import repair_peer
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.status import list_approved_grants
@@ -41,7 +41,7 @@ from soma_protocol.records import record, replace
 
 
 @record
-class Review:
+class RestoreReview:
     """The facts that the owner sees before a restored home runs.
 
     Attributes:
@@ -105,7 +105,7 @@ def describe_permissions(host: LocalPeer, agent: LocalPeer) -> Iterator[str]:
     yield from describe_routines(config)
 
 
-def review_restore(home: str) -> Review:
+def review_restore(home: str) -> RestoreReview:
     """Describe the shared folders, members and agents of a restored home, without changing any."""
     changes: list[str] = []
     warnings: list[str] = []
@@ -137,8 +137,9 @@ def review_restore(home: str) -> Review:
             for agent_folder in list_agent_folders(folder):
                 with _open(agent_folder) as agent:
                     if is_agent_home(agent.home):
-                        directory = load_agent_config(agent.home).directory
-                        changes += ["", f"resume {agent.name} in {directory}"]
+                        config = load_agent_config(agent.home)
+                        changes += ["", f"resume {agent.name} in {config.directory}"]
+                        warnings += (f"{agent.name}: {risk}" for risk in list_people_risks(config))
                         changes += describe_permissions(host, agent)
     warnings += [
         "these rules and people are those of the backup. If you have removed some since, stop and "
@@ -146,7 +147,7 @@ def review_restore(home: str) -> Review:
         "calls for earlier work will need your approval, and rules' daily limits start used up",
         "continue only if the old machine is OFF for good, or both would act",
     ]
-    return Review(changes, warnings)
+    return RestoreReview(changes, warnings)
 
 
 def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:

@@ -206,7 +206,7 @@ class _Stream:
     def write(self, data: bytes) -> int:
         try:
             return self._target.write(data)
-        except BaseException as error:  # As above.
+        except BaseException as error:  # pyrage would replace it, or ignore it.
             self._error = error
             raise
 

@@ -76,4 +76,5 @@ def _validate(kind: type[T], data: bytes) -> T:
     try:
         return TypeAdapter(kind).validate_json(data)
     except ValueError as error:
-        raise DamagedBackupError("its manifest is invalid, or from a later release") from error
+        problem = "its manifest is invalid; if a later release has written it, upgrade first"
+        raise DamagedBackupError(problem) from error

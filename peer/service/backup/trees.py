@@ -215,8 +215,8 @@ class TreePacker:
         file.seek(0)
         chunk = file.read(min(status.st_size, _CHUNK_BYTES))
         size_bytes = status.st_size if len(chunk) == _CHUNK_BYTES else len(chunk)
-        shown = os.fstat(original.fileno()) if original else status
-        yield self._build_header(path, shown, tarfile.REGTYPE, size_bytes) + chunk
+        header_status = os.fstat(original.fileno()) if original else status
+        yield self._build_header(path, header_status, tarfile.REGTYPE, size_bytes) + chunk
         failure: OSError | None = None
         for start in range(len(chunk), size_bytes, _CHUNK_BYTES):
             wanted_bytes = min(size_bytes - start, _CHUNK_BYTES)

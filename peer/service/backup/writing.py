@@ -265,7 +265,7 @@ class _Contents:
             elif value := read_secret(source):
                 self._secrets.append(NamedSecret(os.path.basename(folder), setting.name, value))
             else:
-                self.notes.append(f"left out, as unreadable: {source}, which {setting.name} names")
+                self.omissions.add(f"left out, as the unreadable file of {setting.name}", source)
         variables |= sources & os.environ.keys()
         self.notes += (f"left out: the environment variable {name}" for name in sorted(variables))
 

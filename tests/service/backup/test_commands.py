@@ -308,6 +308,12 @@ def test_keychain_key_and_named_secrets_work_on_a_machine_without_them(
         assert [account.token for account in list_accounts(host.settings)] == ["1:abc"]
 
 
+def test_backup_without_a_secret_that_a_setting_names_is_written_but_fails(site: Site) -> None:
+    site.laptop("config", "set", "telegram.token", "~/missing-token")
+    site.back_up(code=1)
+    assert site.file.exists()
+
+
 def test_backup_inside_an_agents_directory_leaves_itself_out(site: Site) -> None:
     """BACKUP-4."""
     site.file = site.directory / "team.backup"

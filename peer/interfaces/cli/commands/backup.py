@@ -27,7 +27,7 @@ def command(invocation: Invocation, file: str, passphrase_file: str | None) -> N
 
     Agents can go on working meanwhile. An earlier backup at FILE is replaced once the new one is
     whole. The command names all that it leaves out, such as granted folders. It exits with 1 if a
-    file could not be read. `peer restore FILE` brings everything back.
+    file could not be stored. `peer restore FILE` brings the contents back.
     """
     passphrase = obtain_backup_passphrase(passphrase_file, is_new=True)
     report = write_backup(invocation.home, file, passphrase, SystemClock(), SystemEntropy())
@@ -45,7 +45,5 @@ def command(invocation: Invocation, file: str, passphrase_file: str | None) -> N
     if len(passphrase) < _SHORT_PASSPHRASE_CHARS:
         output.print_warning("a thief could guess so short a passphrase; use several random words")
     if not report.is_complete:
-        output.print_warning(
-            "the backup lacks files that could not be read; fix that and repeat it"
-        )
+        output.print_warning("the backup lacks files that it should have; fix that and repeat it")
         raise click.exceptions.Exit(1)
