@@ -20,6 +20,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in, state_keys
 from peer.home.storage.paths import DATABASE_FILE
 from peer.platform.deletion import delete_tree
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record, replace
@@ -133,6 +134,9 @@ def view_copy(host: LocalPeer, copy: AgentCopy) -> Iterator[LocalPeer]:
                 f"this machine's copy of {copy.name} is malformed",
                 f"run `peer doctor` on {copy.machine}, or revoke that machine if it was stolen",
             ) from error
+        finally:  # The view shares the reader's cache, and may have refilled it under its own name.
+            if get_authorization(host).address != host.address:
+                host.home.documents.invalidate_derived()
 
 
 def restore_rows(copy: AgentCopy, database: Home) -> None:
