@@ -265,7 +265,8 @@ def describe_call(agent: LocalPeer, call: StoredCall) -> ReportedCall:
     if call.corrected_fields:
         remark = ", ".join(filter(None, [remark, "corrected"]))
     if call.decided_by != THE_OWNER:
-        remark = ", ".join(filter(None, [remark, call.decision]))
+        decision = call.decision.removeprefix(f"{call.outcome} ")
+        remark = ", ".join(filter(None, [remark, decision]))
     arguments = " ".join([*(text for _, text in call.call.list_uploads()), call.data])
     return ReportedCall(
         id=call.id,
