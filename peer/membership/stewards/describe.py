@@ -48,7 +48,7 @@ _TITLES: Final[dict[type[StewardBody], str]] = {
 _STATES: Final[dict[KeyState, str]] = {
     "active": "active",
     "retired": "retired; its earlier messages stay valid",
-    "compromised": "compromised; all of its signatures are invalid",
+    "compromised": "compromised; only mail that a revocation keeps stays valid",
 }
 _MEMBER_ROLE_NOTES: Final = {
     STEWARD_ROLE: ", so it is exempt from the charter",
