@@ -46,6 +46,7 @@ from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.members import find_epoch, has_left, is_stolen_key
 from peer.trust.people import load_people
 from peer.trust.policy import build_classifier, list_own_machines
+from peer.trust.senders import SENDER_KIND
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, UsageError
 from soma_protocol.file_encryption import (
@@ -97,8 +98,10 @@ class RemoteApprovals(ApprovalKind):
                 continue
             if has_rule_kind(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
                 continue
-            if get_authorization(self.peer).get_host(copy.details["agent"]) not in ("", host):
-                continue  # The agent has moved, and its new host asks again.
+            agent_host = get_authorization(self.peer).get_host(copy.details["agent"])
+            # A moved agent's new host asks again. A sender can be on any machine.
+            if agent_host not in ("", host) and copy.details["kind"] != SENDER_KIND:
+                continue
             notes, obstacle = copy.details["notes"], ""
             if copy.state == _DECIDED:
                 notes = [copy.details["decision"]]

@@ -19,6 +19,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.home_peers import open_home_peer
+from peer.trust.members import shares_inbox
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
@@ -182,8 +183,8 @@ def _resolve_person(
     host = peer.full_address(authorization.get_host(peer.name) or peer.name)
     if host == peer.address:  # Invited people write only to agents, so any such claim is false.
         return None
-    name = parent.from_person if parent and not parent.is_local else ""
-    if parent and name and text in (parent.author, name):
+    name = parent.from_person if parent else ""
+    if parent and name and text in (parent.author, name) and shares_inbox(peer, parent.author):
         is_member = authorization.admits(parent.author)  # Another machine may read the bot now.
         return Recipient(parent.author if is_member else host, person=name)
     if text not in list_named_people(peer.home):

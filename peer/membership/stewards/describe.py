@@ -48,7 +48,7 @@ _TITLES: Final[dict[type[StewardBody], str]] = {
 _STATES: Final[dict[KeyState, str]] = {
     "active": "active",
     "retired": "retired; its earlier messages stay valid",
-    "compromised": "compromised; only mail that a revocation keeps stays valid",
+    "compromised": "compromised; its signatures are invalid, unless a revocation keeps them",
 }
 _MEMBER_ROLE_NOTES: Final = {
     STEWARD_ROLE: ", so it is exempt from the charter",

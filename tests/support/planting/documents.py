@@ -41,6 +41,7 @@ from tests.support.canaries import Canaries, Schema
 from tests.support.planting.world import AGENT, USER, World
 
 TOPIC = "valve"  # Every free text has this word, so that searches and prompts select it.
+_PERSON_FIELDS = ("from_person", "to_person")
 Fields = dict[str, Any]
 STEWARD_TYPES = (
     *(documents.Root, documents.Charter, documents.Roster, documents.Order),
@@ -148,7 +149,10 @@ class Planter:
         for kind in kinds:
             body_type = find_body_type(kind)
             assert body_type is not None
-            for is_full in (False, True):
+            # A person's name changes who gets an item, so it would hide the other full fields.
+            variants = [(False, ""), (True, "")]
+            variants += [(False, field) for field in _PERSON_FIELDS if kind in ("note", "insight")]
+            for is_full, person_field in variants:
                 body = self.fill(body_type, kind, given, is_full=is_full)
                 # A pool worker has no key for its feed, and only a machine has tasks.
                 is_direct = self.party is Party.POOL_WORKER or kind.startswith("task")
@@ -157,6 +161,8 @@ class Planter:
                     head = {"author": author.address, "kind": kind, "salt": salt, "at": given["at"]}
                     head |= {"re": parent, "thread": parent} if parent else {}
                     head |= {"to_session": None} if audience == ALL else {}
+                    head |= dict.fromkeys(_PERSON_FIELDS)
+                    head |= {person_field: self.plant(kind, person_field)} if person_field else {}
                     has_file = is_full and not is_direct
                     head["attachments"] = self._attach(kind) if has_file else None
                     fields = self.fill(ItemHead, kind, head, is_full=is_full) | {"body": body}
@@ -165,7 +171,9 @@ class Planter:
                     homes.queue_items(author, [item], audience, given["at"])
                     with author.home.transaction():
                         register_attachments(author, [item], is_outgoing=True)
-                    if audience == (ALL if kind == "insight" else audiences[0]):
+                    if not person_field and audience == (
+                        ALL if kind == "insight" else audiences[0]
+                    ):
                         self.item_ids[kind] = item.id
 
     def _attach(self, kind: str) -> list[Fields]:

@@ -25,6 +25,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.main import build_server, build_turn_server
 from peer.interfaces.views.briefing import build_briefing
+from peer.trust.policy import Party
 from soma_protocol.errors import SomaError
 from tests.support.planting.documents import TOPIC, Planter
 from tests.support.planting.world import AGENT, USER, World
@@ -123,8 +124,18 @@ class Exits:
             is_for_author = any(author.name in re.split(r"[/.@]", path) for author in self._authors)
             if writer in (USER, AGENT) and not is_for_author:
                 with suppress(SomaError):
-                    self.texts["publication"].append(world.read_file(path).decode(errors="replace"))
+                    text = world.read_file(path).decode(errors="replace")
+                    self.texts["publication"].append(self._remove_mirrors(path, text))
         self.texts["publication"] += [str(world.read_heartbeat(name)) for name in (USER, AGENT)]
+
+    def _remove_mirrors(self, path: str, text: str) -> str:
+        """Leave out the user's own inbox, which keeps its authors on their other machine."""
+        if not path.startswith(f"peers/{self._world.authors[Party.OWN_MACHINE].name}/inbox/"):
+            return text
+        page = json.loads(text)
+        return json.dumps(
+            page | {"items": [each for each in page["items"] if each["kind"] != "inbox"]}
+        )
 
     def _list_values(self, name: str) -> list[str]:
         """Return the arguments to try for a parameter."""

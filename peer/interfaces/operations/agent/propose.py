@@ -43,7 +43,7 @@ def propose(
     old: Annotated[str, Param(metavar="TEXT")] = "",
     instructions: Annotated[str, Param(metavar="TEXT")] = "",
 ) -> Result[ProposedChange | Row]:
-    """In an agent's turn, propose an instruction, a setting or an agent.
+    """In an agent's turn, propose a change, or a new agent.
 
     TEXT is appended to the file PATH, or creates it, once the owner has approved the diff with
     `peer approve`. Later briefings have the outcome.
