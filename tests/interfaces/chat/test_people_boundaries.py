@@ -22,7 +22,7 @@ pytestmark = pytest.mark.costly
 @pytest.mark.parametrize(
     ("change", "expected"), [("", [1, 0]), ("unlisted", [0, 1]), ("removed", [0, 0])]
 )
-def test_reminder_goes_to_the_colleague_who_asked_while_they_have_access(
+def test_reminder_goes_to_the_asking_colleague_while_they_have_access(
     open_office, change: str, expected: list[int]
 ) -> None:
     """PEOPLE-7."""
@@ -101,7 +101,7 @@ def test_decision_of_a_removed_colleague_stays_void_after_a_new_invitation(open_
     assert office.bodies == []
 
 
-def test_reply_to_a_guest_who_claims_a_colleagues_name_reaches_only_the_guest(open_office) -> None:
+def test_reply_to_a_guest_claiming_a_colleagues_name_reaches_only_the_guest(open_office) -> None:
     """PEOPLE-3."""
     office: Office = open_office()
     manager = office.join("manager")
