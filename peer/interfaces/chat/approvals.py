@@ -206,7 +206,9 @@ def find_by_id(chat: Chat, id: str) -> Approval:
     """
     matches = [each for each in list_open(chat) if each.id == id]
     if not (matches or chat.person) and id in map(format_id, list_pending(chat.peer)):
-        raise UsageError(f"a chat cannot decide {id}", "run `peer approve`")
+        raise UsageError(
+            f"a chat cannot decide {id}, nor sign it with your steward key", "run `peer approve`"
+        )
     if not matches:
         problem = f"the approval {one_line(id, 40)} {explain_absence(chat)}"
         raise NotFoundError(problem, "see /approve")

@@ -101,7 +101,8 @@ def test_operation_for_the_chat_is_a_command_and_no_other_is(
     assert "aB3d" not in chat("/count 7 copper --erase")
     chat("/count 7", "/count seven copper")
     assert calls == [(7, "copper --erase", False)]
-    assert chat("/retry abcd") == chat("/move") == chat("/unknown")
+    assert chat("/retry abcd") == chat("/unknown abcd")
+    assert chat("/retry") == chat("/move") == chat("/unknown")
 
 
 @pytest.mark.costly
