@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
-from soma_protocol import DAY_MS
-from soma_protocol.messages import KNOWLEDGE_KINDS, Answer, Endorsement, Insight, Item
+from soma_protocol.messages import KNOWLEDGE_KINDS, Answer, Insight, Item
 
 
 def ingest_knowledge(peer: LocalPeer, item: Item, audience: str) -> None:
@@ -28,10 +26,6 @@ def ingest_knowledge(peer: LocalPeer, item: Item, audience: str) -> None:
 
 def _date_item(peer: LocalPeer, item: Item) -> int:
     """Return an item's Unix time in milliseconds, limited where its author could gain by a lie."""
-    state = peer.home.state
     if item.head.kind in (Insight.kind, Answer.kind):
         return min(item.head.at, peer.clock.wall_ms())
-    # An earlier date would excuse disputes (REP-100). A new home is still reading the history.
-    if item.head.kind == Endorsement.kind and state.age_days:
-        return max(item.head.at, state.get(state_keys.TICK_ENDED_AT) // DAY_MS * DAY_MS)
     return item.head.at

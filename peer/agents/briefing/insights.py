@@ -1,7 +1,8 @@
 """Select the insights of a turn's briefing.
 
-The insights that match the turn's subjects come first, and then those that are new since the last
-successful turn. The reserved matches lead, so that strangers cannot use up the bytes (RECALL-102).
+The insights that match the turn's subjects come first, and then the team's that are new since the
+last successful turn. A linked cluster's insight has to match (RECALL-105). The reserved matches
+lead, so that strangers cannot use up the bytes (RECALL-102).
 """
 
 from __future__ import annotations
@@ -16,17 +17,16 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.candidates import MAX_SHOWN_CHARS
-from peer.knowledge.insights.ranking import merge_equal_texts, normalise_text, rank_hits
+from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input
 from peer.knowledge.insights.visibility import is_external
 from peer.knowledge.settings import MEMORY
 from peer.knowledge.storage.graph import KnowledgeStore
-from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
+from peer.knowledge.storage.index import KnowledgeIndex
 
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10
-MAX_NEW_LINKED = 3  # Linked insights that match no subject.
 _ORIGIN_BYTES = 40  # The share of the id and the author in an insight's line.
 _SCANNED_INSIGHTS = 200
 
@@ -43,7 +43,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     finder = _InsightFinder(peer)
     has_insights = knowledge.count_insights(0, newest_row_id)
     is_enabled = peer.settings[MEMORY].shows_insights and has_insights
-    nodes, further_count = finder.list_candidates(subjects) if is_enabled else ([], 0)
+    nodes = finder.list_candidates(subjects) if is_enabled else []
     rows = []
     free_bytes = MAX_INSIGHT_BYTES
     for node in sorted(nodes, key=lambda node: node.id not in finder.best_team_ids):
@@ -69,7 +69,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
         record_linked_input(peer, nodes)
         if is_enabled:
             peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
-    return rows, len(nodes) - len(rows) + further_count
+    return rows, len(nodes) - len(rows)
 
 
 class _InsightFinder:
@@ -81,8 +81,8 @@ class _InsightFinder:
         self.beliefs = self._search.beliefs
         self.best_team_ids = set[str]()  # They get their bytes before any linked insight.
 
-    def list_candidates(self, subjects: Sequence[str]) -> tuple[list[KnowledgeNode], int]:
-        """Return the insights for a briefing, and the number of further new linked ones."""
+    def list_candidates(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
+        """Return the insights for a briefing."""
         peer = self._peer
         peer.home[KnowledgeIndex].update(peer.progress)
         rankings = [*map(self._search.rank, [*filter(None, subjects)][:MAX_SUBJECTS])]
@@ -97,12 +97,8 @@ class _InsightFinder:
         # Being new brings back neither an outranked match nor a copy.
         outranked = [hit.node for hit in chain(*rankings) if hit.outranked_by]
         texts = {normalise_text(node.text) for node in (*nodes, *outranked)}
-        team, linked = (
-            [node for node in group if normalise_text(node.text) not in texts]
-            for group in (self._list_new_team(), self._list_new_linked())
-        )
-        nodes += [*team, *linked[:MAX_NEW_LINKED]]
-        return [*{node.id: node for node in nodes}.values()], len(linked[MAX_NEW_LINKED:])
+        nodes += [node for node in self._list_new() if normalise_text(node.text) not in texts]
+        return [*{node.id: node for node in nodes}.values()]
 
     def _apply_correction(self, node: KnowledgeNode) -> KnowledgeNode:
         """Return a teammate's undisputed correction of an insight, or else the insight."""
@@ -111,25 +107,15 @@ class _InsightFinder:
         usable = relevance.select_usable_insights(self._peer, [node], self._search.scope, (), list)
         return next((entry.correction.node for entry in usable if entry.correction), node)
 
-    def _list_new_team(self) -> list[KnowledgeNode]:
-        node_filter = relevance.build_filter(self._peer, self._search.scope)
-        return self._list_new(node_filter, is_linked=False)
-
-    def _list_new_linked(self) -> list[KnowledgeNode]:
-        """Return the new linked insights, ranked as if they were equally relevant."""
-        node_filter = relevance.build_current_filter(self._peer, self._search.scope)
-        nodes = self._list_new(node_filter, is_linked=True)
-        hits = rank_hits(self.beliefs, nodes, {node.row_id: 1.0 for node in nodes}, {})
-        return [hit.node for hit in merge_equal_texts(hits, self._peer.address)]
-
-    def _list_new(self, node_filter: NodeFilter, *, is_linked: bool) -> list[KnowledgeNode]:
-        """Return other peers' insights since the last successful turn, newest first."""
+    def _list_new(self) -> list[KnowledgeNode]:
+        """Return teammates' insights since the last successful turn, newest first."""
         peer = self._peer
+        node_filter = relevance.build_filter(peer, self._search.scope)
         node_filter.restrict_to_new(peer.home.state.get(state_keys.TURN_INSIGHT_CURSOR))
         row_ids = peer.home[KnowledgeIndex].list_newest(node_filter, _SCANNED_INSIGHTS)
         nodes = peer.home.nodes.get_by_row_ids(row_ids).values()
         return self.beliefs.select_visible(
             node
             for node in sorted(nodes, key=lambda node: -node.row_id)
-            if node.author != peer.address and is_external(peer, node.author) == is_linked
+            if node.author != peer.address and not is_external(peer, node.author)
         )

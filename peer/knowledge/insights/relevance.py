@@ -38,7 +38,6 @@ from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from peer.trust.governance.squads import list_memberships
 from peer.trust.policy import Action, allows, build_classifier
-from soma_protocol import DAY_MS
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
@@ -471,8 +470,7 @@ def drop_disputed_texts(
 ) -> list[KnowledgeNode]:
     """Remove the unrated copies of the candidates that the local peer or its owner disputes.
 
-    A price can return. If a dispute may only mean that the fact had changed, it therefore spares
-    the same author's later statement.
+    A price can return. The rating `outdated` therefore spares the same author's later statement.
     """
     opinions = peer.home[KnowledgeStore].list_opinions_on([node.id for node in candidates])
     own = {opinion.target: opinion for opinion in opinions if opinion.witness == peer.address}
@@ -488,9 +486,8 @@ def drop_disputed_texts(
 
     def hides(original: KnowledgeNode, copy: KnowledgeNode) -> bool:
         dispute = own[original.id]
-        is_late = dispute.is_feedback and dispute.at // DAY_MS > original.at // DAY_MS
         is_restated = copy.author == original.author and copy.at > original.at
-        if is_restated and (dispute.is_outdated or is_late):
+        if is_restated and dispute.is_outdated:
             return False
         return not (dispute.is_feedback and is_declared_rule(copy))
 

@@ -13,9 +13,8 @@ describes. They count for a peer's reputation, but never for the weight of that 
 statements, so friends cannot promote each other. The opinions of all other peers are listed but do
 not count, nor do reports on an insight that the local user has rated.
 
-An item counts once, however many peers rate it. Facts change, so an agent's dispute does not count
-if the item helped on an earlier day (REP-100). These are the raters' UTC days, because a peer that
-joins or returns receives the ratings of many days at once. `peer.home.ingest` limits backdating.
+An item counts once, however many peers rate it (REP-100). The rating `outdated` is no evidence
+about an author, because facts change.
 
 Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
 name: after `admit --reuse`, items signed by the former holder no longer count.
@@ -43,7 +42,6 @@ from peer.knowledge.reputation.evidence import (
 from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, Classifier
-from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import ROOT, Member, Roster
 from soma_protocol.messages import Answer
 from soma_protocol.records import replace
@@ -60,7 +58,6 @@ REASON_TOO_OLD = "not among its author's newest opinions"
 REASON_DISCREDITED_WITNESS = "from a discredited peer"
 REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
 REASON_SUPERSEDED = "replaced by a newer opinion"
-REASON_LATE = "it helped on an earlier day"
 REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
 _TABLES = ("node", "edge", "misbehaviour", "document", "forwarded_item")
@@ -386,20 +383,13 @@ class _Ledger:
 
     def _weigh_opinions(self, opinions: list[OpinionRecord]) -> list[Evidence]:
         """Convert opinions, each peer's oldest first, to evidence, marking ignored ones."""
-        late_ids = _find_late_disputes(opinions)
-        newest = {
-            (opinion.witness, opinion.target): opinion.opinion
-            for opinion in opinions
-            if opinion.opinion not in late_ids
-        }
+        newest = {(opinion.witness, opinion.target): opinion.opinion for opinion in opinions}
         former_holder_ids = self.find_former_holder_items(opinions)
         evidence = []
         for opinion in opinions:
             ignored_reason = ""
             if opinion.target in former_holder_ids:
                 ignored_reason = REASON_FORMER_HOLDER
-            elif opinion.opinion in late_ids:
-                ignored_reason = REASON_LATE
             elif newest[opinion.witness, opinion.target] != opinion.opinion:
                 ignored_reason = REASON_SUPERSEDED
             evidence.append(self.convert_opinion(opinion, ignored_reason))
@@ -489,21 +479,6 @@ def _find_discredited(ratings: EvidenceByPeer) -> set[str]:
         author
         for author, entries in ratings.items()
         if not all(entry.good for entry in entries) and is_discredited(sum_evidence(entries))
-    }
-
-
-def _find_late_disputes(opinions: list[OpinionRecord]) -> set[str]:
-    """Return the ids of agents' disputes of items that had helped on an earlier day."""
-    helped_at: dict[str, int] = {}
-    for opinion in opinions:
-        if opinion.is_positive:
-            helped_at[opinion.target] = min(opinion.at, helped_at.get(opinion.target, opinion.at))
-    return {
-        opinion.opinion
-        for opinion in opinions
-        if opinion.is_feedback
-        and not opinion.is_positive
-        and helped_at.get(opinion.target, opinion.at) // DAY_MS < opinion.at // DAY_MS
     }
 
 

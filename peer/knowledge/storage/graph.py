@@ -20,19 +20,11 @@ from peer.home.storage.nodes import (
     NodeStore,
     build_round_robin_clause,
 )
-from soma_protocol import DAY_MS, canonical
+from soma_protocol import canonical
 from soma_protocol.messages import Question
 from soma_protocol.page import ALL, RESTRICTED
 
 _IS_EVIDENCE_SQL = f"NOT {IS_OUTDATED_SQL.format('opinion')}"
-_IS_HELD_SQL = NOT_RETRACTED_SQL.format("opinion")
-# A dispute retracts its author's endorsement, which still shows that the item was right that day.
-_WAS_HELD_SQL = (
-    f"({_IS_HELD_SQL} OR edge.link = 'supports' AND EXISTS (SELECT 1 FROM edge AS change"
-    " CROSS JOIN node AS dispute ON dispute.row_id = change.source WHERE change.target = target.id"
-    " AND change.link = 'refutes' AND dispute.author = opinion.author"
-    f" AND dispute.at / {DAY_MS} > opinion.at / {DAY_MS}))"
-)
 
 
 class OpinionRecord(NamedTuple):
@@ -206,15 +198,11 @@ class KnowledgeStore(NodeStore):
         return self._select_opinions(f"target.author = ? AND {_IS_EVIDENCE_SQL}", author)
 
     def list_opinions_by(self, witness: str) -> list[OpinionRecord]:
-        """Return a peer's ratings of others' items, except `outdated`, oldest first.
-
-        A retracted endorsement is included only if the peer disputed the item on a later day.
-        """
+        """Return a peer's unretracted ratings of others' items, except `outdated`, oldest first."""
         return self._select_opinions(
             "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')"
             f" AND {_IS_EVIDENCE_SQL}",
             witness,
-            held=_WAS_HELD_SQL,
         )
 
     def list_recent_opinions_by(self, witness: str, max_opinions: int) -> list[OpinionRecord]:
@@ -225,7 +213,6 @@ class KnowledgeStore(NodeStore):
             " ORDER BY row_id DESC LIMIT ?)",
             witness,
             max_opinions,
-            held=_WAS_HELD_SQL,
         )
 
     def list_opinions_on(self, ids: Collection[str]) -> list[OpinionRecord]:
@@ -270,9 +257,7 @@ class KnowledgeStore(NodeStore):
         )
         return [(row[0], row[1], bool(row[2])) for row in rows]
 
-    def _select_opinions(
-        self, where: str, *values: object, held: str = _IS_HELD_SQL
-    ) -> list[OpinionRecord]:
+    def _select_opinions(self, where: str, *values: object) -> list[OpinionRecord]:
         rows = {}  # By the opinion's row id, because an erased item can arrive again.
         for table in ("node", "erased_node"):
             # The result can be arbitrarily large, so it is not cached.
@@ -286,7 +271,7 @@ class KnowledgeStore(NodeStore):
                 f" FROM {table} AS target JOIN edge ON edge.target = target.id"
                 " JOIN node AS opinion ON opinion.row_id = edge.source"
                 f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
-                f" AND opinion.author <> target.author AND {held}",
+                f" AND opinion.author <> target.author AND {NOT_RETRACTED_SQL.format('opinion')}",
                 *values,
             ):
                 rows[row_id] = OpinionRecord._make((*fields, bool(is_feedback), bool(is_outdated)))

@@ -35,8 +35,8 @@ def test_erasing_lies_does_not_restore_a_score() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
     lies = publish_lies(team, ["pia"] * 3)
-    team.brief("ben", verdict="wrong")
-    assert len(team.brief("ada", verdict="wrong")) == len(lies)
+    team.rate_published("wrong", "ben")
+    assert len(team.brief("ada", QUESTION, "wrong")) == len(lies)
     for lie_id, name in lies.items():
         erase_item(team.plant.peers[name], lie_id)
     team.sync()
@@ -76,7 +76,7 @@ def test_stuffed_insights_displace_neither_the_team_nor_a_proven_author(
     question = "Why does the old Kalomi valve stick on cold winter mornings near the north gate?"
     team = LinkedTeam("pia", *FAKES)
     fact_id = team.publish("pia", FACT)
-    team.brief(verdict="helped")
+    team.rate_published("helped")
     [own_id] = team.lab.send("core", "all", Insight(text="Oil the Kalomi valve.")).ids
     team.brief()
     for name in FAKES:
@@ -98,7 +98,7 @@ def test_stuffer_with_one_good_rating_does_not_displace_an_author_with_more() ->
     team = LinkedTeam("pia", "quin")
     fact_id = team.publish("pia", FACT, "The kiln is blue.")
     team.publish("quin", "The crane is tall.")
-    team.brief(verdict="helped")
+    team.rate_published("helped")
     team.publish("quin", *(f"{question} {number}" for number in range(3)))
     assert team.brief("ada", question)[0]["id"] == fact_id
 
@@ -108,9 +108,8 @@ def test_flood_of_a_discredited_author_uses_up_no_limit() -> None:
     """RECALL-100."""
     team = LinkedTeam("pia", "quin")
     publish_lies(team, ["quin"] * 3)
-    team.brief(verdict="wrong")
+    team.rate_published("wrong")
     fact_id = team.publish("pia", "The Kalomi needs oil.")
-    team.brief()
     team.publish("quin", *(f"{QUESTION} {number}" for number in range(50)))
     for rows in (team.brief("ada", QUESTION), team.search()):
         assert [row["id"] for row in rows] == [fact_id]
@@ -122,7 +121,9 @@ def test_linked_text_that_is_mailed_to_a_teammate_reaches_it_but_no_session() ->
     team = LinkedTeam("pia")
     team.configure("ben", command="cat")
     team.publish("pia", FACT)
-    team.take_turn("ada", "Hello", lambda turn: turn.send("ben", turn.briefing.insights[0]["text"]))
+    team.take_turn(
+        "ada", QUESTION, lambda turn: turn.send("ben", turn.briefing.insights[0]["text"])
+    )
     ids: list[str] = []
     team.lab.tick("ben")
     run_turn_in_process(
@@ -179,7 +180,7 @@ def test_agent_that_is_talked_into_ratings_promotes_any_number_of_authors() -> N
             turn.rate(lie_id, "helped")
 
     team = LinkedTeam("pia", *FAKES)
-    lies = publish_lies(team, ["pia", *FAKES])
+    lies = publish_lies(team, FAKES)
     team.take_turn("ada", "Hello", obey)
     rows = team.brief("ben", QUESTION)
     assert [row["score"] > 0.5 for row in rows] == [True] * len(lies)
@@ -191,7 +192,7 @@ def test_words_that_no_reader_sees_displace_no_linked_fact(place: str) -> None:
     """RECALL-103. The visible texts are true, so that no rating would ever stop their author."""
     team = LinkedTeam("pia", "quin")
     team.publish("quin", "The crane is tall.")
-    team.brief(verdict="helped")
+    team.rate_published("helped")
     fact_id = team.publish("pia", FACT)
     decoys = [
         Insight(

@@ -8,7 +8,7 @@ from peer import Peer
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operations.member.reputation import describe_reputation, list_reputations
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.feedback import record_feedback
+from peer.knowledge.insights.feedback import Verdict, record_feedback, send_feedback
 from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
 from peer.trust.governance.muting import set_muted
 from soma_protocol import DAY_MS
@@ -212,35 +212,19 @@ def test_insight_counts_once_however_many_peers_rate_it() -> None:
 
 
 @pytest.mark.costly
-def test_later_disputes_hide_an_insight_but_only_a_persons_harms_its_author() -> None:
+@pytest.mark.parametrize(("verdict", "score"), [("wrong", 0.333), ("outdated", 0.667)])
+def test_later_dispute_hides_an_insight_and_harms_its_author_only_if_it_was_wrong(
+    verdict: Verdict, score: float
+) -> None:
     """REP-100. One peer receives the ratings of both days at once."""
-    network = make_trusting_network("ann", "ben", "dee", "eve")
+    network = make_trusting_network("ann", "dee", "eve")
     [insight] = publish(network, "eve")
     network.run_rounds(hours=0)
-    record_feedback(network.peers["ann"], [insight], [])
+    send_feedback(network.peers["ann"], insight, "helped")
     network.clock.advance(DAY_MS)
-    for name in ("ann", "ben"):
-        record_feedback(network.peers[name], [], [insight])
+    send_feedback(network.peers["ann"], insight, verdict)
     network.run_rounds(hours=0)
-    for name in ("ann", "ben", "dee"):
-        assert list_counted_evidence(network.peers[name], "eve") == [("helped", "ann")]
-        assert not is_trustworthy(network.peers[name], insight)
-    network.send("dee", "all", Dispute(reason="It was never true."), re=insight)
-    network.run_rounds(hours=0)
-    assert describe_reputation(network.peers["ben"], "eve").bad == 0.5
-
-
-@pytest.mark.costly
-def test_backdated_rating_excuses_no_dispute(monkeypatch: pytest.MonkeyPatch) -> None:
-    """REP-100."""
-    network = make_trusting_network("ann", "ben", "eve")
-    network.run_rounds(hours=24)
-    network.run_rounds(hours=0)
-    with monkeypatch.context() as patch:
-        yesterday_ms = network.clock.wall_ms() - DAY_MS
-        patch.setattr(network.clock, "wall_ms", lambda: yesterday_ms)
-        [lie] = publish(network, "eve")
-        network.send("ben", "all", Endorsement(), re=lie)
-    network.run_rounds(hours=0)
-    record_feedback(network.peers["ann"], [], [lie])
-    assert ("wrong", "ann") in list_counted_evidence(network.peers["ann"], "eve")
+    assert not is_trustworthy(network.peers["ann"], insight)
+    for name in ("ann", "dee"):
+        reputation = describe_reputation(network.peers[name], "eve").reputation
+        assert reputation == pytest.approx(score, abs=0.01)

@@ -30,6 +30,7 @@ class LinkedTeam:
         self.plant.clock = self.lab.clock
         add_bridge(self.lab, self.plant)
         self.prompt = ""
+        self._published: list[str] = []
         for name in READERS:
             self.configure(name, linked_insights=True)
         self.sync()
@@ -53,6 +54,7 @@ class LinkedTeam:
         sent = send_items(self.plant.peers[author], ["all"], items, **options)
         self.plant.tick(author)
         self.sync()
+        self._published += sent.ids
         return sent.ids[0]
 
     def take_turn(self, name: str, text: str, function: TurnFunction) -> None:
@@ -75,6 +77,15 @@ class LinkedTeam:
 
         self.take_turn(name, text, record)
         return rows
+
+    def rate_published(self, verdict: Any, name: str = "ada") -> None:
+        """Let an agent give one verdict to everything that `plant` has published."""
+
+        def rate(turn: Turn) -> None:
+            for insight_id in self._published:
+                turn.rate(insight_id, verdict)
+
+        self.take_turn(name, "Hello", rate)
 
     def search(self, name: str = "ada") -> list[Row]:
         hits: list[Row] = []
