@@ -189,7 +189,7 @@ class Insight:
         valid_from: The time from which it applies, in milliseconds since the Unix epoch.
         valid_until: The time at which it stops applying.
         supersedes: The ids of the insights that it replaces.
-        derived_from: The ids of the insights that it was derived from.
+        derived_from: The ids of the insights that it repeats, the original first.
         repository: The repository that it applies to: the normalised URL of its origin, or else its
             root commit. None if it applies everywhere.
         squad: The squad that it applies to, or None for all peers.

@@ -108,14 +108,16 @@ class _InsightFinder:
         return next((entry.correction.node for entry in usable if entry.correction), node)
 
     def _list_new(self) -> list[KnowledgeNode]:
-        """Return teammates' insights since the last successful turn, newest first."""
+        """Return teammates' insights since the last successful turn, newest first, but no copy."""
         peer = self._peer
         node_filter = relevance.build_filter(peer, self._search.scope)
         node_filter.restrict_to_new(peer.home.state.get(state_keys.TURN_INSIGHT_CURSOR))
         row_ids = peer.home[KnowledgeIndex].list_newest(node_filter, _SCANNED_INSIGHTS)
         nodes = peer.home.nodes.get_by_row_ids(row_ids).values()
+        copies = peer.home.nodes.get_sources([node.id for node in nodes])
         return self.beliefs.select_visible(
             node
             for node in sorted(nodes, key=lambda node: -node.row_id)
             if node.author != peer.address and not is_external(peer, node.author)
+            if node.id not in copies
         )

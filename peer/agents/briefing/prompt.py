@@ -39,6 +39,7 @@ from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import HEARTBEAT, TurnRecord
 from peer.agents.workspace.store import ProposedChange
+from peer.bus.mail.exports import list_linked_clusters
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count, format_insight_age, format_usd, one_line, truncate
@@ -83,6 +84,10 @@ Use the `peer` tools to reach anyone else. \
 _COMMAND_HINT = """\
 Your notes are not shown here; read {notes} before you answer.
 Give your answer as your output. Use your shell commands, below, for anything else."""
+_SHARING_HINT = """\
+Other agents cannot see your notes or mail. If you learn a fact that could change their work, \
+publish it with `{share}` before you end. A customer's details are not such a fact. \
+If this turn has confirmed or refuted an insight that you were shown, rate it with `{rate}`."""
 _COMMANDS_TITLE = "Your shell commands. Copy each with its path; they work only in this turn"
 _COMMANDS = (
     "peer message show ID (the whole of a message that is cut here)",
@@ -212,6 +217,7 @@ def format_briefing(
         extensions = reversed(list_hooks(TurnHooks))
         hints = [*_COMMANDS, *(hint for hooks in extensions for hint in hooks.command_hints)]
         hints += [hint for connection in config.connections for hint in _list_calls(connection)]
+    opening += _explain_sharing(peer, briefing, config)
     opening.append(_describe_audience(briefing, config))
     opening += [line for hooks in list_hooks(TurnHooks) for line in hooks.list_grants(peer)]
     sections: list[tuple[str, str, Iterable[str]]] = [
@@ -268,6 +274,16 @@ def format_steering(message: TurnMessage) -> str:
     parent = [entry for entry in message.history if entry.id == message.re]
     text = _format_message(replace(message, history=parent, omitted_history=0))
     return f"# Your owner has written during this turn ({message.id})\n{_STEERING_NOTICE}\n{text}"
+
+
+def _explain_sharing(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfig) -> Iterator[str]:
+    """Yield the reason to share and rate, if an agent of the team or beyond a link can benefit."""
+    has_teammate = briefing.omitted.get("team") or any(row.is_agent for row in briefing.team)
+    if has_teammate or (config.exports_insights and list_linked_clusters(peer)):
+        if config.engines:
+            yield _SHARING_HINT.format(share="share_insight", rate="rate_insight")
+        else:
+            yield _SHARING_HINT.format(share="peer knowledge add", rate="peer knowledge rate")
 
 
 def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:

@@ -57,6 +57,20 @@ IS_OUTDATED_SQL = (
     "({0}.kind = 'dispute' AND EXISTS (SELECT 1 FROM edge AS outdates"
     " WHERE outdates.source = {0}.row_id AND outdates.link = 'outdates'))"
 )
+# True if the node's author retracted it, or superseded it by an unretracted item.
+IS_WITHDRAWN_SQL = (
+    "EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.row_id = edge.source"
+    " WHERE edge.target = {0}.id AND edge.link IN ('retracts', 'supersedes')"
+    " AND +later.author = {0}.author"
+    f" AND (edge.link = 'retracts' OR {NOT_RETRACTED_SQL.format('later')}))"
+)
+# True for an insight that repeats one which has been withdrawn or erased (KNOW-113).
+IS_STALE_COPY_SQL = (
+    "EXISTS (SELECT 1 FROM edge AS copy WHERE copy.source = node.row_id"
+    " AND +copy.link = 'derived-from' AND node.kind = 'insight'"
+    " AND (copy.target IN (SELECT id FROM erased_node) OR EXISTS (SELECT 1 FROM node AS original"
+    f" WHERE original.id = copy.target AND {IS_WITHDRAWN_SQL.format('original')})))"
+)
 # Opinions are not searched; they are shown with the item that they judge.
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind)
 INDEX_EXISTS_SQL = "SELECT 1 FROM sqlite_master WHERE name = 'knowledge_fts'"
@@ -321,6 +335,20 @@ class NodeStore(Store):
         return _group_pairs(
             (row[0], IncomingEdge(row[1], row[2], row[3], bool(row[4]))) for row in rows
         )
+
+    def get_sources(self, ids: Collection[str]) -> dict[str, list[str]]:
+        """Return the ids of the insights that each copy repeats, by the id of the copy."""
+        rows = self._db.read_batched(
+            "SELECT node.id, edge.target FROM node CROSS JOIN edge ON edge.source = node.row_id"
+            " WHERE node.id IN (:batch) AND +edge.link = 'derived-from' AND +node.kind = 'insight'",
+            ids,
+        )
+        return _group_pairs(rows)
+
+    def filter_stale_copies(self, ids: Collection[str]) -> set[str]:
+        """Return the ids of those insights whose sources have been withdrawn or erased."""
+        sql = f"SELECT id FROM node WHERE id IN (:batch) AND {IS_STALE_COPY_SQL}"
+        return {row[0] for row in self._db.read_batched(sql, ids)}
 
     def get_bridges(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Return the bridges that forwarded each item from another cluster, earliest first.

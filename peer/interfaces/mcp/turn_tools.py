@@ -158,7 +158,7 @@ def share_insight(
     supersedes: str = "",
     team_only: bool = False,
 ) -> Iterator[str]:
-    """Publish one verified fact or lesson, which others are shown when it is relevant.
+    """Publish one verified fact or lesson for others, but never a customer's details.
 
     topics: words, separated by spaces. confidence: 0 to 1. supersedes: if a fact has changed or you
     erred, the ids of your own insights that this replaces; `recall` finds them.

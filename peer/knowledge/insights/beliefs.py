@@ -21,7 +21,7 @@ from soma_protocol.knowledge import (
     compute_belief,
 )
 from soma_protocol.messages import Answer, Insight
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_protocol.reputation import Reputation
 
 RATED_KINDS = (Insight.kind, Answer.kind)
@@ -143,6 +143,9 @@ class Beliefs:
                     node, edges, bridges_by_id, unknown_key_ids
                 )
             beliefs[node.id] = compute_belief(node.item, edges, trust, self.now_ms)
+        for item_id in self.home.nodes.filter_stale_copies(beliefs):
+            if beliefs[item_id].state != "retracted":
+                beliefs[item_id] = replace(beliefs[item_id], state="superseded")
         return beliefs
 
     def _weigh_remote_opinions(

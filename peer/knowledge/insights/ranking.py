@@ -109,7 +109,8 @@ class Ranking:
             nodes += beliefs.select_visible(beliefs.home.nodes.get_by_row_ids(further).values())
         words = {node.row_id: self._matches.list_words(node.row_id) for node in nodes}
         relevance = compute_relevance(self.text_scores, words, cosines, self._words)
-        hits = merge_equal_texts(rank_hits(beliefs, nodes, relevance, words), beliefs.address)
+        hits = _merge_copies(rank_hits(beliefs, nodes, relevance, words))
+        hits = merge_equal_texts(hits, beliefs.address)
         min_share = _MIN_HYBRID_SHARE if cosines else MIN_SHARE_OF_BEST
         hits = _order_rivals(hits, beliefs.address, min_share)
         for reserved, authors in self._reserved:
@@ -289,6 +290,24 @@ def protect_reserved(hits: Sequence[SearchHit]) -> list[SearchHit]:
     return sorted(hits, key=lambda hit: hit.node.id not in first_ids)
 
 
+def _merge_copies(hits: Sequence[SearchHit]) -> list[SearchHit]:
+    """Let a source stand for each copy that has no further word of the query (KNOW-113)."""
+    merged = {hit.node.id: hit for hit in hits}
+    for hit in hits:
+        body = hit.node.item.body
+        for source_id in body.derived_from if isinstance(body, Insight) else ():
+            source = merged.get(source_id)
+            if (
+                source
+                and source.belief.state == hit.belief.state
+                and {*hit.words} <= {*source.words}
+            ):
+                copy = merged.pop(hit.node.id)
+                merged[source_id] = replace(source, copies=(*source.copies, *copy.nodes))
+                break
+    return list(merged.values())
+
+
 def merge_equal_texts(hits: Sequence[SearchHit], reader: str) -> list[SearchHit]:
     """Merge the insights that have the same text, scope and state into the best ranked one.
 
@@ -306,9 +325,11 @@ def merge_equal_texts(hits: Sequence[SearchHit], reader: str) -> list[SearchHit]
         if first is None:
             merged[key] = hit
         elif _is_original(hit, first, reader):
-            merged[key] = replace(hit, relevance=first.relevance, copies=first.nodes)
+            merged[key] = replace(
+                hit, relevance=first.relevance, copies=(*hit.copies, *first.nodes)
+            )
         else:
-            merged[key] = replace(first, copies=(*first.copies, hit.node))
+            merged[key] = replace(first, copies=(*first.copies, *hit.nodes))
     return list(merged.values())
 
 

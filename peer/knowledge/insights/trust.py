@@ -13,6 +13,7 @@ for those of linked clusters. The rules, in order:
 4. The local peer, or its agent, has not disputed it. Nor has a long-lived agent's owner.
 5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
    of those, so no single peer can suppress an insight for the others.
+6. If it is a copy that no person stands behind, its sources pass these rules too (KNOW-113).
 
 Each peer's newest opinion counts. The opinions of discredited peers do not count, and neither do
 agents' opinions of a declared rule, because an agent can be talked into disputing it (INJECT-6).
@@ -29,6 +30,7 @@ import json
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Literal
 
 from peer.home.agent_facts import is_agent_home, reads_linked_insights
@@ -39,6 +41,7 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import filter_unmuted
 from peer.trust.governance.remote_members import ForwardedAuthors, list_open_links
 from peer.trust.policy import (
     OWN_PEERS,
@@ -66,13 +69,52 @@ def filter_trustworthy(
 
     Visibility, scope and validity are separate checks. Pass a `scorer` to reuse its evidence.
     """
+    scorer = scorer or ReputationScorer(peer.home, peer.address)
+    return _drop_withheld_copies(peer, _admit_local(peer, nodes, scorer, action), scorer)
+
+
+def _admit_local(
+    peer: LocalPeer, nodes: Iterable[KnowledgeNode], scorer: ReputationScorer, action: Action
+) -> list[KnowledgeNode]:
     insights = [node for node in nodes if not _is_linked(peer, node)]
     if not is_agent_home(peer.home):
         insights = [node for node in insights if not has_linked_input(node)]
-    scorer = scorer or ReputationScorer(peer.home, peer.address)
     return _apply_rules(
         peer, scorer, action, insights, partial(_has_credible_writers, scorer, action)
     )
+
+
+def _drop_withheld_copies(
+    peer: LocalPeer, nodes: list[KnowledgeNode], scorer: ReputationScorer
+) -> list[KnowledgeNode]:
+    def find_withheld(sources: Sequence[KnowledgeNode]) -> dict[str, Objection]:
+        unmuted = filter_unmuted(peer.home, sources)
+        admitted = _admit_local(peer, unmuted, scorer, Action.SHOW_INSIGHT)
+        admitted += _admit_linked(peer, unmuted, scorer)
+        return {source.id: "untrusted" for source in sources if source not in admitted}
+
+    withheld = _inherit_objections(peer, nodes, find_withheld)
+    return [node for node in nodes if node.id not in withheld]
+
+
+def _inherit_objections(
+    peer: LocalPeer,
+    nodes: Sequence[KnowledgeNode],
+    find_objections: Callable[[Sequence[KnowledgeNode]], dict[str, Objection]],
+) -> dict[str, Objection]:
+    """Return the objection to a source of each copy that fails rule 6, by the copy's id."""
+    source_ids = peer.home.nodes.get_sources([node.id for node in nodes])
+    if not source_ids:
+        return {}
+    sources = [*peer.home.nodes.get_many({*chain(*source_ids.values())}).values()]
+    objections = find_objections(sources)
+    approved_ids = list_approved_ids(peer, [node for node in nodes if node.id in source_ids])
+    return {
+        copy_id: objections[source_id]
+        for copy_id, ids in source_ids.items()
+        for source_id in ids
+        if source_id in objections and copy_id not in approved_ids
+    }
 
 
 def _has_credible_writers(scorer: ReputationScorer, action: Action, node: KnowledgeNode) -> bool:
@@ -98,6 +140,13 @@ def explain_withheld(
     For a user's peer, these are the briefings of an own agent that reads linked insights and has
     not rated them.
     """
+    explain = partial(_explain_own_objections, peer, scorer)
+    return _inherit_objections(peer, insights, explain) | explain(insights)
+
+
+def _explain_own_objections(
+    peer: LocalPeer, scorer: ReputationScorer, insights: Sequence[KnowledgeNode]
+) -> dict[str, Objection]:
     action = Action.SHOW_INSIGHT
     linked = {node.author for node in insights if _is_linked(peer, node)}
     admitted = _find_admitted_authors(scorer, linked)
@@ -116,6 +165,12 @@ def filter_linked(
     An agent that reads linked insights gets those of an open link and those that a person endorsed,
     and any other agent gets none. A session or a task gets the endorsed ones.
     """
+    return _drop_withheld_copies(peer, _admit_linked(peer, nodes, scorer), scorer)
+
+
+def _admit_linked(
+    peer: LocalPeer, nodes: Iterable[KnowledgeNode], scorer: ReputationScorer
+) -> list[KnowledgeNode]:
     is_agent = is_agent_home(peer.home)
     if is_agent and not reads_linked_insights(peer.home):
         return []

@@ -72,6 +72,8 @@ def filter_visible(
     hidden |= _find_retracted(peer, items)
     if readers and not allows(peer, Action.RECEIVE_LOCAL, *readers):
         hidden |= _find_unexported(peer, items)
+        # Its retracted source would not follow it.
+        hidden |= knowledge.filter_stale_copies([node.id for node in items])
         hidden |= _find_blocked_by_charter(peer, items)
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
@@ -165,6 +167,11 @@ def load_export_choices(peer: LocalPeer) -> dict[str, bool]:
     if is_agent_home(peer.home):
         choices[peer.name] = exports_insights(peer.home)
     return {peer.full_address(name): choice for name, choice in choices.items()}
+
+
+def must_stay(peer: LocalPeer, ids: Collection[str]) -> bool:
+    """Return whether rule 3 keeps any of the stored items with these ids in the cluster."""
+    return bool(_find_unexported(peer, [*peer.home.nodes.get_many(ids).values()]))
 
 
 def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:

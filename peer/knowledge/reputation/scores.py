@@ -14,7 +14,7 @@ statements, so friends cannot promote each other. The opinions of all other peer
 not count, nor do reports on an insight that the local user has rated.
 
 An item counts once, however many peers rate it (REP-100). The rating `outdated` is no evidence
-about an author, because facts change.
+about an author, because facts change. A copy of another insight can lose score, but earns none.
 
 Of one peer's opinions on one item, only the newest counts. Evidence belongs to the holder of a
 name: after `admit --reuse`, items signed by the former holder no longer count.
@@ -58,6 +58,7 @@ REASON_TOO_OLD = "not among its author's newest opinions"
 REASON_DISCREDITED_WITNESS = "from a discredited peer"
 REASON_DISCREDITED_WORKER = "does not make up for wrong insights"
 REASON_SUPERSEDED = "replaced by a newer opinion"
+REASON_COPY = "the insight repeats another"
 REASON_FORMER_HOLDER = "concerns an earlier peer that had the same name"
 REASON_KEY_COMPROMISED = "a steward declared the key compromised"
 _TABLES = ("node", "edge", "misbehaviour", "document", "forwarded_item")
@@ -385,11 +386,14 @@ class _Ledger:
         """Convert opinions, each peer's oldest first, to evidence, marking ignored ones."""
         newest = {(opinion.witness, opinion.target): opinion.opinion for opinion in opinions}
         former_holder_ids = self.find_former_holder_items(opinions)
+        copies = self.home.nodes.get_sources({opinion.target for opinion in opinions})
         evidence = []
         for opinion in opinions:
             ignored_reason = ""
             if opinion.target in former_holder_ids:
                 ignored_reason = REASON_FORMER_HOLDER
+            elif opinion.is_positive and opinion.target in copies:
+                ignored_reason = REASON_COPY
             elif newest[opinion.witness, opinion.target] != opinion.opinion:
                 ignored_reason = REASON_SUPERSEDED
             evidence.append(self.convert_opinion(opinion, ignored_reason))

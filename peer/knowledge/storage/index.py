@@ -13,7 +13,13 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from peer.home.storage.database import Row, Store
-from peer.home.storage.nodes import INDEX_EXISTS_SQL, SEARCHABLE_KINDS, extract_index_text
+from peer.home.storage.nodes import (
+    INDEX_EXISTS_SQL,
+    IS_STALE_COPY_SQL,
+    IS_WITHDRAWN_SQL,
+    SEARCHABLE_KINDS,
+    extract_index_text,
+)
 from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol import canonical
 from soma_protocol.records import NamedTuple
@@ -123,15 +129,8 @@ class NodeFilter:
         self._add("(instr(data, ?) OR instr(data, ?) OR instr(data, ?))", *fields)
 
     def exclude_withdrawn(self) -> None:
-        """Exclude the nodes that their authors retracted, or superseded by an unretracted item."""
-        self._add(
-            "NOT EXISTS (SELECT 1 FROM edge JOIN node AS later ON later.row_id = edge.source"
-            " WHERE edge.target = node.id AND edge.link IN ('retracts', 'supersedes')"
-            " AND +later.author = node.author AND (edge.link = 'retracts' OR NOT EXISTS (SELECT 1"
-            " FROM edge AS undo JOIN node AS retraction ON retraction.row_id = undo.source"
-            " WHERE undo.target = later.id AND undo.link = 'retracts'"
-            " AND +retraction.author = later.author)))"
-        )
+        """Exclude the nodes that their authors retracted or superseded, and the copies of those."""
+        self._add(f"NOT {IS_WITHDRAWN_SQL.format('node')} AND NOT {IS_STALE_COPY_SQL}")
 
     def _add(self, condition: str, *values: object) -> None:
         self._conditions.append(condition)

@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
+from itertools import chain
 from typing import Annotated
 
+from peer.agents.turns.store import TurnStore
 from peer.bus.mail.cancel import Cancelled
 from peer.bus.mail.exports import list_linked_clusters
-from peer.bus.mail.knowledge_bodies import build_dispute, build_insight
+from peer.bus.mail.knowledge_bodies import add_local_topic, build_dispute, build_insight
 from peer.bus.mail.replies import resolve_opinion_target, retract_item
 from peer.bus.mail.send import Sent, send_items
-from peer.home.agent_facts import is_agent_home
+from peer.home.agent_facts import exports_insights, is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -25,19 +27,22 @@ from peer.interfaces.operation import Result, Tool, operation
 from peer.interfaces.parameters import Files, Id, Param, Reason, Text, Topics
 from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
 from peer.knowledge.hooks import KnowledgeHooks
+from peer.knowledge.insights.copies import find_sources
 from peer.knowledge.insights.curation import replacing
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
+from peer.knowledge.insights.visibility import must_stay
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.findings import has_left_cluster
 from soma_protocol.errors import UsageError
-from soma_protocol.messages import Dispute, Endorsement
+from soma_protocol.messages import Dispute, Endorsement, Insight
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
 
 Squad = Annotated[str | None, Param(metavar="SQUAD")]
 _PREVIEW_CHARS = 200
+_COMPARED_TURNS = 50
 
 
 @operation(
@@ -96,6 +101,7 @@ def share(
     )
     if superseded_ids:
         body = replacing.complete_replacement(peer, body)
+    body = _mark_copy(peer, body)
     with ExitStack() as stack:
         for hooks in list_hooks(KnowledgeHooks):
             body = stack.enter_context(hooks.prepare_insight(peer, body))
@@ -110,6 +116,19 @@ def share(
         squad=sent.squad,
         retracted=stranded_ids,
     )
+
+
+def _mark_copy(peer: LocalPeer, body: Insight) -> Insight:
+    """Name the sources of an insight if it repeats one that the agent's turns were shown."""
+    turns = (
+        peer.home[TurnStore].list_own_turns(_COMPARED_TURNS) if get_agent_name(peer.caller) else []
+    )
+    shown, *earlier = [turn.insight_ids.split() for turn in turns] or [[]]
+    source_ids = find_sources(peer, body, shown, {*chain(*earlier)})
+    # Bridges withhold a copy of an insight that stays, so its author must not be told otherwise.
+    if source_ids and exports_insights(peer.home) and must_stay(peer, source_ids):
+        body = replace(body, topics=add_local_topic(body.topics))
+    return replace(body, derived_from=source_ids)
 
 
 def _format_shared(peer: LocalPeer, sent: Sent, text: str, topics: Sequence[str]) -> Iterator[str]:
@@ -133,6 +152,11 @@ def describe_earlier_insights(peer: LocalPeer, sent: Sent, text: str, option: st
     """
     for item_id in sent.retracted:
         yield f"{item_id[:ID_CHARS]} is retracted too, as its replacement stays in this cluster."
+    for source_id in peer.home.nodes.get_sources(sent.ids).get(sent.ids[0], [])[:1]:
+        yield (
+            f"It repeats {source_id[:ID_CHARS]}, so it is shown only where that one is, and ends "
+            "with it. If you disagree with that one, rate it, and share yours again."
+        )
     if is_agent_home(peer.home) and (
         similar := replacing.list_similar_insights(peer, sent.ids[0], text)
     ):

@@ -13,7 +13,7 @@ from peer.interfaces.parameters import Id
 from peer.interfaces.views.knowledge import explain_insight
 from peer.knowledge.insights.provenance import InsightExplanation
 
-_SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
+_SOURCE_LABELS = {"derived-from": "taken from", "answers": "answers", "supersedes": "replaces"}
 _PREVIEW_CHARS = 200
 
 
