@@ -220,3 +220,16 @@ def test_better_of_two_proven_authors_leads_in_either_order(authors: tuple[str, 
     ids = {name: team.publish(name, *list_lies(1, number)) for number, name in enumerate(authors)}
     for rows in (team.brief("ada", QUESTION), team.search()):
         assert [row["id"] for row in rows] == [ids["pia"], ids["quin"]]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("is_exported", [True, False])
+def test_only_agent_of_a_linked_cluster_is_asked_to_share_if_it_exports(is_exported: bool) -> None:
+    team = LinkedTeam("pia")
+    team.lab.sign_roster(
+        team.lab.members() | {"ben": {team.lab.peers["ben"].signer.key: "compromised"}}
+    )
+    team.configure("ada", engines=("claude",), exports_insights=is_exported)
+    team.sync()
+    team.brief("ada")
+    assert ("share_insight" in team.prompt) == is_exported

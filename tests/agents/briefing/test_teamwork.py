@@ -167,3 +167,16 @@ def test_titles_reach_the_users_other_machine_but_no_colleague(tmp_path, monkeyp
     assert list_titles(laptop, laptop, "reader") == ["Pay the plumber"]
     assert list_titles(colleague, laptop, "reader") == []
     assert list_titles(colleague, colleague, "helper") == []
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("names", [["reader"], ["reader", "busy"]])
+def test_briefing_names_the_tools_to_share_and_rate_only_if_there_is_a_teammate(
+    make_team, names: list[str]
+) -> None:
+    team = make_team(**dict.fromkeys(names, rest))
+    team.configure("reader", engines=("claude",))
+    team.run()
+    wake(team, "reader")
+    prompt = team.prompts["reader"][-1]
+    assert ["share_insight" in prompt, "rate_insight" in prompt] == [len(names) > 1] * 2
