@@ -23,7 +23,7 @@ from peer.agents.turns.causes import list_file_names
 from peer.bus.mail.attachments import AttachmentSource, format_file_name, make_file_source
 from peer.bus.mail.save_attachments import save_attachments
 from peer.home.agent_facts import is_agent_home
-from peer.home.caller import get_agent_name
+from peer.home.caller import get_agent_name, get_turn_path
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.blobs import CHUNK_BYTES
 from peer.home.storage.mail.messages import StoredMessage
@@ -94,8 +94,11 @@ def save_to_inputs(agent: LocalPeer, message: StoredMessage) -> list[str]:
 def _locate_inputs(peer: LocalPeer) -> str | None:
     """Return the directory with the attachments of the calling turn, or None if it has none."""
     turn = find_calling_turn(peer)
-    if turn is None or peer.folder is None:
+    if turn is None:
         return None
+    if peer.folder is None:  # Of the simulated turns, only that of an engine has a directory.
+        path = get_turn_path()
+        return os.path.join(os.path.dirname(path), INPUTS_FOLDER) if path else None
     return os.path.join(get_turn_folder(peer.folder, turn.id), INPUTS_FOLDER)
 
 

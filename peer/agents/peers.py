@@ -32,6 +32,8 @@ def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
     Raises:
         HomeError: The host's directory is missing or damaged.
     """
+    if agent.folder is None:
+        raise HomeError("this is not available in a simulation")
     folder = find_host_folder(agent.folder)
     if folder is None:
         raise HomeError(f"{agent.name} has no host", f"run `peer agent add {agent.name}` again")

@@ -130,18 +130,20 @@ class Gateway:
             thread.start()
         return self._workers[name][1]
 
+    def open_thread_client(self, connection: Connection, stack: ExitStack) -> ConnectionClient:
+        """Open the agent for the calling thread until a stack is closed, and return its client."""
+        assert self._agent.folder is not None
+        agent = open_peer(self._agent.folder, self._agent.identity, defer_key=True)
+        stack.enter_context(closing(agent.home))
+        host = stack.enter_context(open_host(agent))
+        turn = agent.home[TurnStore].find_turn(self.attempt.turn_id)
+        opener = partial(open_transport, agent, host, request_id=turn.request_id if turn else "")
+        return open_client(agent, connection, opener)
+
     def _work(self, connection: Connection, queue: SimpleQueue[_Request | None]) -> None:
         with ExitStack() as stack:
             stack.callback(_drop_requests, queue)
-            assert self._agent.folder is not None
-            agent = open_peer(self._agent.folder, self._agent.identity, defer_key=True)
-            stack.enter_context(closing(agent.home))
-            host = stack.enter_context(open_host(agent))
-            turn = agent.home[TurnStore].find_turn(self.attempt.turn_id)
-            opener = partial(
-                open_transport, agent, host, request_id=turn.request_id if turn else ""
-            )
-            client = stack.enter_context(closing(open_client(agent, connection, opener)))
+            client = stack.enter_context(closing(self.open_thread_client(connection, stack)))
             while (request := queue.get()) is not None:
                 channel, call, purpose, received_ms = request
                 self._queued_calls.remove(call)

@@ -53,9 +53,13 @@ class RunningTurn:
         gateway: The gateway of its connections while it runs, or None if it has none.
         variables: The environment variables with which `peer` acts as the agent.
         is_restricted: Whether it answers a linked cluster, and so must get no tool.
+        max_micro_usd: A limit on its cost and charge besides the agent's budget, or None.
+        reopen_agent: Opens a simulated agent for the calling thread. It is None for a real one.
     """
 
     is_restricted = False
+    max_micro_usd: int | None = None
+    reopen_agent: Callable[[], LocalPeer] | None = None
 
     def __init__(
         self, peer: LocalPeer, host: LocalPeer, turn_id: int, ticker_module: str = ""

@@ -360,12 +360,13 @@ def _start_sender(peer: LocalPeer, ticker_module: str) -> None:
 
 def _launch(peer: LocalPeer, turn: TurnRecord, ticker_module: str) -> None:
     assert peer.folder is not None
-    _write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
+    write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
     command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id), ticker_module]
     _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
 
 
-def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
+def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
+    """Create a turn's private directory, with its briefing and attachments, or raise `OSError`."""
     from peer.agents.briefing.builder import build_briefing
     from peer.agents.briefing.commands import write_script
     from peer.agents.briefing.prompt import CALDAV_SKILL, fit_briefing, format_briefing

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from mcp.server import MCPServer
 
     from peer.agents.runner.context import RunningTurn
+    from peer.home.local_peer import LocalPeer
 
 
 SHUTDOWN_TIMEOUT_S = 2
@@ -101,9 +102,15 @@ def build_server(
     return toolbox.build_server()
 
 
-def build_turn_server(locator: Locator, turn_path: str) -> TurnServer:
-    """Build the server for the selected agent's turn, given the turn's value of PEER_TURN."""
+def build_turn_server(
+    locator: Locator, turn_path: str, reopen_agent: Callable[[], LocalPeer] | None = None
+) -> TurnServer:
+    """Build the server for the selected agent's turn, given the turn's value of PEER_TURN.
+
+    `reopen_agent` is that of a simulated `RunningTurn`.
+    """
     toolbox = Toolbox(locator, ToolRunner(locator))
+    toolbox.runner.reopen_agent = reopen_agent
     with act_for_turn(turn_path):
         try:
             _add_turn_tools(toolbox, os.path.dirname(turn_path))
@@ -142,7 +149,7 @@ def serve_turn(turn: RunningTurn) -> Iterator[str]:
     if turn.is_restricted:
         server = TurnServer(Toolbox(locator, ToolRunner(locator)), turn_path)  # It has no tool.
     else:
-        server = build_turn_server(locator, turn_path)
+        server = build_turn_server(locator, turn_path, turn.reopen_agent)
     path = os.path.join(turn.folder, _RELAY_FILE)
     with relay.serve_relays(path, server.serve):
         yield path

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.home.caller import UNREGISTERED, Caller, CallingTask
-from peer.home.local_peer import stat_identity_files
+from peer.home.local_peer import LocalPeer, stat_identity_files
 from peer.home.untrusted import escape_framing_tags
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
@@ -98,6 +98,7 @@ class ToolRunner:
         precondition: Called before each handler. It raises `SomaError` to refuse the call.
         on_open: Called with the peer before each use. It may change the peer's `caller`.
         calling_task: The task whose agent calls the tools, if any.
+        reopen_agent: Opens a simulated agent for the calling thread, in place of the selected peer.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class ToolRunner:
         self.precondition: Callable[[], None] = lambda: None
         self.on_open: Callable[[Peer], None] = lambda peer: None
         self.calling_task: CallingTask | None = None
+        self.reopen_agent: Callable[[], LocalPeer] | None = None
 
     async def run_handler(self, handler: ToolHandler) -> str:
         """Run a handler in a worker thread and return its output lines as one text.
@@ -185,11 +187,15 @@ class ToolRunner:
 
     def get_peer(self) -> Peer:
         """Return this thread's `Peer`, reopening it if its database, key or settings changed."""
-        folder, identity = self._locator.identity()
-        files = stat_identity_files(folder)
-        if getattr(self._thread_state, "files", None) != files:
-            self._thread_state.peer = Peer(folder, identity)
-            self._thread_state.files = files
+        if self.reopen_agent is None:
+            folder, identity = self._locator.identity()
+            files = stat_identity_files(folder)
+            if getattr(self._thread_state, "files", None) != files:
+                self._thread_state.peer = Peer(folder, identity)
+                self._thread_state.files = files
+        elif not hasattr(self._thread_state, "files"):
+            self._thread_state.peer = Peer.from_local(self.reopen_agent())
+            self._thread_state.files = []
         peer: Peer = self._thread_state.peer
         peer.caller = Caller(self._get_session_id(), task=self.calling_task)
         self.on_open(peer)

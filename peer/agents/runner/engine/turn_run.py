@@ -114,6 +114,9 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         running = turn.peer.home[TurnStore].get_running_turn()
         if running and is_event_turn(turn.peer, running):
             self._budget_micro_usd = min(self._budget_micro_usd, compute_event_budget(turn.peer))
+        if turn.max_micro_usd is not None:
+            remainder = max(turn.max_micro_usd - stored.micro_usd - stored.charge, 0)
+            self._budget_micro_usd = min(self._budget_micro_usd, remainder)
         self._cleanup = ExitStack()
         self._server_address = ""
         self._interruption: TurnResult | None = None

@@ -105,7 +105,7 @@ class Rig:
         self.team.network.tick("clerk")
         turn = lifecycle.begin_turn(agent)
         assert turn is not None
-        launcher._write_briefing(agent, turn, launcher.get_turn_folder(agent.folder or "", turn.id))
+        launcher.write_briefing(agent, turn, launcher.get_turn_folder(agent.folder or "", turn.id))
         result = engine.run_engines(RunningTurn(agent, self.team[OWNER], turn.id))
         self.retry_at_ms = result.retry_at_ms
         lifecycle.end_turn(agent, turn.id, result)
