@@ -1,7 +1,8 @@
-"""`peer simulate`: run the user's Python agents as real peers on a simulated clock.
+"""`peer simulate`: run the user's agents as real peers on a simulated clock.
 
 `scenario` is the input and `scenario_file` reads it from TOML. `network` builds the clusters in
 memory, `definitions` and `functions` give each agent its configuration and its directory, and `run`
 decides which peer acts next, with the random numbers of `rng`. `recorder` observes the peers, and
-`results` and `report` are the output.
+`results` and `report` are the output. With a budget, `engines` checks and pays for the real models,
+and `engine_turn` runs each of their turns.
 """

@@ -1,7 +1,7 @@
 """Give the agents of a scenario their configurations, through the reader of `agent.toml`.
 
 A team's agent keeps its rights, and counts as sandboxed if it would be, so the real rules decide
-whose messages reach it. No model or command ever runs: a function takes its place.
+whose messages reach it. A function takes the place of a command, and without a budget of a model.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import parse_definition, parse_routine
 from peer.agents.turn import Turn, TurnFunction
 from peer.home.local_peer import LocalPeer
-from peer.simulation.functions import check_function
+from peer.simulation.engines import EngineRunner
+from peer.simulation.functions import check_function, copy_workspace
 from peer.simulation.scenario import AgentGroup, Location, Scenario, StandIn, Team, locate_errors
 from peer.simulation.stand_ins import SimulatedServices, load_stand_in
 from soma_protocol.errors import UsageError
@@ -33,11 +34,13 @@ class SimulatedDefinition(NamedTuple):
         config: Their configuration. Its directory is the one to copy, or "".
         function: The function that takes their turns, as in `install_function`.
         services: The stand-ins of their connections.
+        runs_engine: Whether their real engine takes their turns instead of the function.
     """
 
     config: AgentConfig
     function: str | TurnFunction
     services: SimulatedServices
+    runs_engine: bool = False
 
 
 class DefinitionReader:
@@ -47,8 +50,14 @@ class DefinitionReader:
         omissions: A sentence for each part of the definitions so far that is not simulated.
     """
 
-    def __init__(self, scenario: Scenario, host: LocalPeer, folder: Path) -> None:
-        """Prepare to check definitions for a simulated host, with trial copies in a new folder."""
+    def __init__(
+        self, scenario: Scenario, host: LocalPeer, folder: Path, engines: EngineRunner | None
+    ) -> None:
+        """Prepare to check definitions for a simulated host, with trial copies in a new folder.
+
+        Without `engines`, no model runs.
+        """
+        self._engines = engines
         self.omissions: list[str] = []
         self._scenario = scenario
         self._host = host
@@ -101,27 +110,38 @@ class DefinitionReader:
         directory = os.path.realpath(os.path.join(team.directory, name))
         with locate_errors(*entry, "directory"):
             config = parse_definition(AgentRequest(self._host, name, directory, None, {}))
+        for connection in config.connections:
+            with locate_errors(*entry, "connections", connection.name):
+                if connection.name not in team.connections:
+                    raise UsageError(f"{name} has this connection", "give it a `function`")
         runner = "command" if config.command else "function"
+        advice = ""
         if not (config.command or config.function):
+            if self._engines is not None:
+                with locate_errors(*entry, "directory"):
+                    copy_workspace(Path(directory), trial)
+                config, omissions = self._engines.check_agent(entry, name, config, team.connections)
+                self.omissions += omissions
+                services = self._load_services(entry, team.connections)
+                return SimulatedDefinition(config, _answer_with_placeholder, services, True)
             runner = "model"
+            advice = "; to run the model, add --budget DOLLARS"
             config = replace(config, engines=(_RUNNER,))
         function: str | TurnFunction = os.path.join(directory, config.function)
         if name in team.functions:
             with locate_errors(*entry, "functions", name):
                 function = self._load_once(team.functions[name])
-            self.omissions.append(f"{name}'s {runner} does not run; a stand-in takes its turns")
+            self.omissions.append(
+                f"{name}'s {runner} does not run; a stand-in takes its turns{advice}"
+            )
         elif not config.function:
             function = _answer_with_placeholder
             self.omissions.append(
                 f"{name}'s {runner} does not run, so its turns only return a placeholder; "
-                f"name a stand-in as `functions.{name}`"
+                f"name a stand-in as `functions.{name}`{advice}"
             )
         with locate_errors(*entry, "directory"):
             check_function(function, trial, directory)
-        for connection in config.connections:
-            with locate_errors(*entry, "connections", connection.name):
-                if connection.name not in team.connections:
-                    raise UsageError(f"{name} has this connection", "give it a `function`")
         return SimulatedDefinition(config, function, self._load_services(entry, team.connections))
 
     def _load_services(

@@ -11,13 +11,14 @@ import os
 import shutil
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import chdir, contextmanager
 from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 
 from peer.agents.turn import Turn, TurnFunction, load_function
+from peer.agents.workspace.reader import Workspace, list_skill_directories
 from peer.home.safe_call import call_safely
 from soma_protocol.errors import UsageError
 
@@ -107,31 +108,55 @@ def format_traceback(error: BaseException, folder: str) -> str:
     return hide_folder("".join(traceback.format_exception(type(error), error, frames)), folder)
 
 
-def _copy_directory(source: Path, target: Path) -> None:
+def copy_workspace(source: Path, target: Path) -> None:
+    """Copy an engine's directory, with its hidden instructions and skills, or raise `UsageError`.
+
+    Links are not followed, because the real agent may have made one to a file that it cannot read.
+    """
+    target.mkdir(parents=True)
+    names = [*Workspace(str(source)).sources, *list_skill_directories()]
+    _copy_directory(source, target, [source / name for name in names], keeps_links=True)
+
+
+def _copy_directory(
+    source: Path, target: Path, kept: Sequence[Path] = (), *, keeps_links: bool = False
+) -> None:
     advice = "give the agent a directory of its own"
     size = 0
     paths = []
     try:
-        for path in _iter_files(source):
+        for path in _iter_files(source, kept, keeps_links=keeps_links):
             paths.append(path)
-            size += max(path.stat().st_size, _MIN_FILE_BYTES)
+            size += max(path.stat(follow_symlinks=not keeps_links).st_size, _MIN_FILE_BYTES)
             if size > MAX_DIRECTORY_BYTES:
                 limit = f"{MAX_DIRECTORY_BYTES // 10**6} MB"
                 raise UsageError(f"{source} is too large to copy (over {limit})", advice)
         for path in paths:
             copy = target / path.relative_to(source)
             copy.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(path, copy)
+            if keeps_links and path.is_symlink():
+                link = path.readlink()
+                is_inside = link.is_relative_to(source)
+                copy.symlink_to(target / link.relative_to(source) if is_inside else link)
+            else:
+                shutil.copy(path, copy)
     except OSError as error:
         raise UsageError(f"cannot copy {error.filename} ({error.strerror})", advice) from error
 
 
-def _iter_files(directory: Path) -> Iterator[Path]:
+def _iter_files(
+    directory: Path, kept: Sequence[Path], *, keeps_links: bool, is_skipped: bool = False
+) -> Iterator[Path]:
+    """Yield the files to copy. Of a skipped directory, those are only the `kept` paths."""
     for path in directory.iterdir():
-        if any(fnmatch(path.name, pattern) for pattern in _SKIPPED_NAMES):
+        skips = is_skipped or any(fnmatch(path.name, pattern) for pattern in _SKIPPED_NAMES)
+        if skips and not any(entry.is_relative_to(path) for entry in kept):
             continue
-        if path.is_dir():
-            yield from _iter_files(path)
+        if keeps_links and path.is_symlink():
+            yield path
+        elif path.is_dir():
+            skips = skips and path not in kept
+            yield from _iter_files(path, kept, keeps_links=keeps_links, is_skipped=skips)
         elif path.is_file():
             yield path
 

@@ -148,7 +148,8 @@ class HomePool:
         for member in filter(None, (node, node.partner)):
             address = member.peer.address
             db = member.peer.home.db
-            assert isinstance(db, _SimulatedDatabase)
+            if not isinstance(db, _SimulatedDatabase):
+                continue
             if address in self._suspended:
                 self._suspended.remove(address)
                 db.resume(self._folder / address)
@@ -211,15 +212,20 @@ class SimulatedCluster:
         """The fingerprint of the network's root."""
         return root_fingerprint(self._signing.identity.network)
 
-    def add_node(self, name: str, *roles: str, config: AgentConfig | None = None) -> Node:
-        """Create a peer, which is an agent if it has a `config`, and let it ask to join."""
+    def add_node(
+        self, name: str, *roles: str, config: AgentConfig | None = None, db: Database | None = None
+    ) -> Node:
+        """Create a peer, which is an agent if it has a `config`, and let it ask to join.
+
+        A `db` takes the place of its database in memory. The caller must close that.
+        """
         entropy = self._rng.fork("peer", name)
         signer = Signer(entropy.random_bytes(32))
         network = self._signing.identity.network
         identity = Identity(
             name=name, cluster=self.name, network=network, share="memory", key=signer.key
         )
-        home = Home(_SimulatedDatabase())
+        home = Home(db or _SimulatedDatabase())
         with home.transaction():
             home.state.begin_epoch(entropy.random_bytes)
             if config is not None:

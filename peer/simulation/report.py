@@ -9,13 +9,13 @@ from __future__ import annotations
 import json
 import os
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.resources import files
 from math import ceil
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.home.text import format_count
+from peer.home.text import format_count, format_known_cost
 from peer.simulation.results import SimulatedLoad, SimulatedTurn, SimulationResult
 from soma_protocol.errors import UsageError
 
@@ -94,6 +94,19 @@ def summarize(result: SimulationResult) -> dict[str, str]:
     } | ({"left out": f"{omitted} of the agents"} if result.omissions else {})
 
 
+def describe_costs(result: SimulationResult) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text for the cost of each engine that ran, and for an early end."""
+    if result.costs:
+        has_unknown = any(entry.charge_usd for entry in result.costs)
+        yield "cost", format_known_cost(result.cost_usd, has_unknown)
+    for entry in result.costs:
+        cost = format_known_cost(entry.cost_usd, entry.charge_usd > 0)
+        turns = format_count(entry.turns, "turn")
+        yield "engine", f"{entry.agent} on {' or '.join(entry.engines)}: {turns}, cost {cost}"
+    if result.stopped_at_s is not None:
+        yield "stopped", f"at {format_time(result.stopped_at_s)}, before the end"
+
+
 def describe_levels(result: SimulationResult) -> dict[str, str]:
     """Return the mean load of a member at each level by label, or nothing without a hierarchy."""
     return {
@@ -131,6 +144,7 @@ def write_report(result: SimulationResult, title: str, path: Path) -> None:
         title=title,
         description=describe_run(result),
         summary=summarize(result),
+        costs=describe_costs(result),
         result=result,
         failures=sorted(failures.values(), key=len, reverse=True),
         plots=[plot for plot in _build_plots(result) if plot.bars or plot.lines],

@@ -126,13 +126,37 @@ class SimulatedLevel:
 
 
 @dataclass(frozen=True)
+class SimulatedCost:
+    """The real usage of an agent whose engine has taken its turns.
+
+    Attributes:
+        engines: Each `ENGINE` or `ENGINE:MODEL`. The later ones are fallbacks.
+        cost_usd: The known cost.
+        charge_usd: The part of the budget that its usage without a price has used up.
+    """
+
+    agent: str
+    engines: Sequence[str]
+    turns: int
+    tokens: int
+    cost_usd: float
+    charge_usd: float
+
+
+@dataclass(frozen=True)
 class SimulationResult:
-    """Everything that happened in a simulation, in order. It depends only on scenario and seed.
+    """Everything that happened in a simulation, in order.
+
+    Unless an engine runs, it depends only on the scenario and the seed.
 
     Attributes:
         agents: The addresses of all agents.
         omissions: A sentence for each part of the scenario that was not simulated.
         levels: The load of each level, from the root down.
+        costs: The usage of each agent that runs its real engine.
+        stopped_at_s: The time at which the run ended early, or None. That happens at the budget,
+            and if an engine stops working.
+        stop_reason: Which of those it was, with the fix, or "".
     """
 
     seed: int
@@ -146,6 +170,19 @@ class SimulationResult:
     reputations: Sequence[SimulatedReputation]
     omissions: Sequence[str] = ()
     levels: Sequence[SimulatedLevel] = ()
+    costs: Sequence[SimulatedCost] = ()
+    stopped_at_s: int | None = None
+    stop_reason: str = ""
+
+    @property
+    def cost_usd(self) -> float:
+        """The known cost of all engines, in dollars."""
+        return round(sum(entry.cost_usd for entry in self.costs), 6)
+
+    @property
+    def used_budget_usd(self) -> float:
+        """The part of the budget that is used up, which includes usage without a price."""
+        return round(self.cost_usd + sum(entry.charge_usd for entry in self.costs), 6)
 
     @property
     def failed_turns(self) -> list[SimulatedTurn]:
@@ -168,8 +205,10 @@ class SimulationResult:
         return [question for question in self.questions if question.id not in answered_ids]
 
     def to_json(self) -> dict[str, Any]:
-        """Return all fields, the number of failed turns and the ids of unanswered questions."""
+        """Return all fields and totals, with the ids of the unanswered questions."""
         return asdict(self, dict_factory=_keep_repeatable) | {
+            "cost_usd": self.cost_usd,
+            "used_budget_usd": self.used_budget_usd,
             "failed_turns": len(self.failed_turns),
             "unanswered_questions": [question.id for question in self.unanswered_questions],
         }

@@ -14,7 +14,6 @@ import gc
 import heapq
 import json
 import os
-import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
@@ -22,7 +21,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.routines.store import RoutineStore
@@ -35,10 +34,13 @@ from peer.home.clock import seed_random_module
 from peer.knowledge.gossip.selection import AWAITING_REPORT
 from peer.knowledge.questions.history import is_assigned_here
 from peer.knowledge.storage.gossip import GossipStore
+from peer.platform.temporary import SANDBOX_ROOT, open_temporary_directory
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
 from peer.simulation.definitions import DefinitionReader, SimulatedDefinition
+from peer.simulation.engines import EngineAccess, EngineRunner
 from peer.simulation.functions import (
+    copy_workspace,
     format_traceback,
     hide_folder,
     install_function,
@@ -87,16 +89,21 @@ def run_scenario(
     make_peer: PeerFactory,
     seed: int,
     on_progress: ProgressCallback | None,
+    access: EngineAccess | None = None,
 ) -> SimulationResult:
-    """Run a scenario as `peer.simulate` describes. `make_peer` returns each `Turn.peer`."""
-    with _isolate_process(seed) as folder, open_scenario(scenario) as opened:
+    """Run a scenario as `peer.simulate` describes.
+
+    `make_peer` returns each `Turn.peer`. Engines run only with an `access`.
+    """
+    parent = SANDBOX_ROOT if access else None
+    with _isolate_process(seed, parent) as folder, open_scenario(scenario) as opened:
         layout = build_layout(opened)
         agent_count = sum(len(group.list_names()) for _, group in layout.groups)
         with (
             speed_up_peers(min(agent_count, limits.members_max)),  # Clusters tick one by one.
             closing(_Simulation(opened, layout, make_peer, seed, folder)) as simulation,
         ):
-            simulation.set_up()
+            simulation.set_up(access)
             return simulation.run(on_progress or (lambda fraction, turns: None))
 
 
@@ -116,10 +123,10 @@ def speed_up_peers(peer_count: int) -> Iterator[None]:
 
 
 @contextmanager
-def _isolate_process(seed: int) -> Iterator[str]:
+def _isolate_process(seed: int, parent: str | None) -> Iterator[str]:
     """Yield a temporary directory, and hide the user's home and the caller's session from peers."""
     environment = dict(os.environ)
-    with tempfile.TemporaryDirectory(prefix="peer-simulate-", ignore_cleanup_errors=True) as folder:
+    with open_temporary_directory("peer-simulate-", parent) as folder:
         try:
             for name in environment:
                 if name.startswith("PEER_") or name in AGENT_MARKERS:
@@ -159,9 +166,10 @@ class _Simulation:
         self._omissions = [*layout.omissions]
         self._turns: list[SimulatedTurn] = []
         self._services: dict[str, SimulatedServices] = {}  # By the address of their agent.
+        self._engines: EngineRunner | None = None
 
-    def set_up(self) -> None:
-        """Create the clusters and links, and schedule the events."""
+    def set_up(self, access: EngineAccess | None) -> None:
+        """Create the clusters and links, schedule the events, and announce what may be spent."""
         scenario = self._scenario
         clock = SimulatedClock(lambda: self._now_ms)
         for name, index in self._layout.clusters.items():
@@ -185,9 +193,13 @@ class _Simulation:
             self._start(nodes)
         host = next(iter(self._clusters.values())).nodes[OWNER]
         self._homes.load(host)
-        reader = DefinitionReader(scenario, host.peer, Path(self._folder, "trials"))
+        if access is not None:
+            self._engines = EngineRunner(access, host.peer, Path(self._folder, "engines"))
+        reader = DefinitionReader(scenario, host.peer, Path(self._folder, "trials"), self._engines)
         for location, group in self._layout.groups:
             definition = reader.read(location, group)
+            if self._engines and definition.runs_engine:
+                self._engines.add_agent(f"{group.name}@{group.cluster}", definition.config)
             self._schedule(parse_time_ms(group.joins), partial(self._join, group, definition))
         self._omissions += reader.omissions
         for fault in scenario.faults:
@@ -198,16 +210,20 @@ class _Simulation:
             self._schedule(parse_time_ms(message.at), partial(self._send, message))
         for number in range(1, SAMPLES):
             self._schedule(self._end_ms * number // SAMPLES, self._sample)
+        if self._engines:
+            self._engines.announce()
 
     def run(self, on_progress: ProgressCallback) -> SimulationResult:
         """Run the events before the end in order, and return the result."""
-        while self._events and self._events[0][0] < self._end_ms:
+        stop_reason = ""
+        while self._events and self._events[0][0] < self._end_ms and not stop_reason:
             self._now_ms, _, _, action = heapq.heappop(self._events)
             action()
             on_progress(self._now_ms / self._end_ms, len(self._turns))
-        self._now_ms = self._end_ms
+            stop_reason = self._engines.stop_reason if self._engines else ""
+        self._now_ms = self._now_ms if stop_reason else self._end_ms
         self._sample()
-        on_progress(1, len(self._turns))
+        on_progress(self._now_ms / self._end_ms, len(self._turns))
         return SimulationResult(
             seed=self._seed,
             duration_s=self._end_ms // 1000,
@@ -232,11 +248,16 @@ class _Simulation:
             reputations=self._recorder.list_reputations(),
             omissions=self._omissions,
             levels=self._meter.list_levels(),
+            costs=self._engines.list_costs() if self._engines else (),
+            stopped_at_s=self._now_ms // 1000 if stop_reason else None,
+            stop_reason=hide_folder(stop_reason, self._folder),
         )
 
     def close(self) -> None:
         """Free the homes of all peers."""
         self._homes.close()
+        if self._engines:
+            self._engines.close()
 
     # ---------------------------------------------------------------------------- scripted events
 
@@ -260,12 +281,18 @@ class _Simulation:
         nodes = []
         for name in group.list_names():
             directory = Path(self._folder, f"{name}@{group.cluster}")
-            function = install_function(definition.function, directory, definition.config.directory)
+            source, db = definition.config.directory, None
+            if self._engines and definition.runs_engine:
+                copy_workspace(Path(source), directory)
+                function = cast(TurnFunction, definition.function)
+                db = self._engines.create_database(directory.name)
+            else:
+                function = install_function(definition.function, directory, source)
             if group.checklist:
                 (directory / CHECKLIST_FILE).write_text(group.checklist, encoding="utf-8")
             config = records.replace(definition.config, directory=str(directory))
             config = records.replace(config, confirmed_runner=config.runner)
-            nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config))
+            nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config, db=db))
             nodes[-1].function = function
             if config.connections:
                 self._services[nodes[-1].peer.address] = definition.services
@@ -417,7 +444,11 @@ class _Simulation:
             return
         services = self._services.get(agent.address)
         opener = services.open_transport if services else None
-        if (turn := run_turn_in_process(agent, call, self._make_peer, opener)) is None:
+        if self._engines and self._engines.has_agent(agent.address):
+            turn = self._engines.run_turn(agent, services)
+        else:
+            turn = run_turn_in_process(agent, call, self._make_peer, opener)
+        if turn is None:
             return
         causes = json.loads(turn.causes)
         self._turns.append(

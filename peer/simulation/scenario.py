@@ -53,12 +53,14 @@ class StandIn:
         mcp: Whether it has tools instead of paths. None of them counts as a read.
         owner: The owner's decision about a held call, ten minutes later. Unless the owner ignores
             them, unknown calls are denied.
+        tools: For an MCP server, the description of each tool that an engine gets, by its name.
     """
 
     function: str | ServiceFunction
     allow: Sequence[str] = ()
     mcp: bool = False
     owner: Literal["approves", "denies", "ignores"] = "approves"
+    tools: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -117,7 +119,8 @@ class Team:
         directory: The team's directory. Each agent works in a copy of its subdirectory.
         cluster: As in `AgentGroup`.
         functions: By an agent's name, a function that takes its turns, or a `FILE:FUNCTION` that is
-            loaded once. Without one, a model or a command only returns a placeholder.
+            loaded once. Without one, a model or a command only returns a placeholder. In a run
+            with a budget, a model takes its own turns instead.
         connections: The stand-in for each of their connections by name, without `allow` and `mcp`.
     """
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.clients import send_approved_calls
+from peer.agents.connections.mail.tools import list_tools
 from peer.agents.connections.states import list_due_calls
 from peer.agents.connections.store import CallStore
 from peer.agents.connections.transport import (
@@ -21,6 +22,7 @@ from peer.agents.connections.transport import (
     NotSentError,
     Reply,
     ReplyFile,
+    Tool,
     ToolListing,
 )
 from peer.agents.definition.config import Connection
@@ -39,12 +41,13 @@ _FIRST_ERROR_STATUS = 400
 class FunctionTransport:
     """The `Transport` of a function; see `StandIn`."""
 
-    def __init__(self, function: ServiceFunction) -> None:
+    def __init__(self, function: ServiceFunction, tools: Sequence[Tool] = ()) -> None:
         self._function = function
+        self._tools = tools
 
     def connect(self) -> ToolListing:
-        """Return no tools, so that the function gets every call."""
-        return ToolListing()
+        """Return the tools. Without any, the function gets every call."""
+        return ToolListing(self._tools)
 
     def refresh_threads(self, call: Call, request_id: str) -> None:
         """Do nothing, because no mail arrives in a mailbox for which it stands in."""
@@ -100,7 +103,11 @@ class SimulatedServices:
 
     def open_transport(self, connection: Connection) -> FunctionTransport:
         """Return the stand-in of a connection."""
-        return FunctionTransport(self._functions[connection.name])
+        schema = {"type": "object", "properties": {}, "additionalProperties": True}
+        described = self._stand_ins[connection.name].tools.items()
+        tools = [Tool(name, description, schema) for name, description in described]
+        function = self._functions[connection.name]
+        return FunctionTransport(function, list_tools(connection) if connection.imap else tools)
 
     def list_decision_times(self, agent: LocalPeer) -> dict[str, int]:
         """Return the wall-clock time at which the owner decides about each waiting call, by id."""

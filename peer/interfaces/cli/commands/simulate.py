@@ -1,16 +1,17 @@
-"""`peer simulate`: run the user's Python agents on a simulated clock."""
+"""`peer simulate`: run the user's agents on a simulated clock."""
 
 from __future__ import annotations
 
 import sys
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import redirect_stdout
+from contextlib import AbstractContextManager, nullcontext, redirect_stdout
 from functools import partial
 from pathlib import Path
 
 import click
 
+from peer.engines.variables import override_environment
 from peer.home.text import format_count, one_line
 from peer.interfaces.api.simulate import simulate
 from peer.interfaces.cli.invocation import Invocation
@@ -21,6 +22,7 @@ from peer.interfaces.parameters import parse_path
 from peer.simulation import report
 from peer.simulation.functions import REPORT_INFIX
 from peer.simulation.results import SimulationResult
+from soma_protocol.errors import SomaError
 
 MAX_LISTED_ERRORS = 3
 
@@ -28,12 +30,15 @@ MAX_LISTED_ERRORS = 3
 @click.command(
     cls=PeerCommand,
     callers=("agent",),
-    examples=["peer simulate team.toml", "peer simulate team.toml --seed 7"],
+    examples=["peer simulate team.toml", "peer simulate team.toml --budget 2"],
 )
 @click.argument("scenario", type=parse_path)
 @click.option("--seed", default=1, metavar="N", help="Vary the run  [default: 1]")
-def command(invocation: Invocation, scenario: str, seed: int) -> None:
-    """Run your Python agents on a simulated clock, and write a report.
+@click.option(
+    "--budget", type=float, metavar="DOLLARS", help="Run the real engines, until this is spent"
+)
+def command(invocation: Invocation, scenario: str, seed: int, budget: float | None) -> None:
+    """Run your agents on a simulated clock, and write a report.
 
     SCENARIO is a TOML file that names teams or the agents' functions, and optionally clusters,
     links, messages and faults. This one runs five agents and asks each of them a question:
@@ -46,18 +51,35 @@ def command(invocation: Invocation, scenario: str, seed: int) -> None:
     The same seed repeats a run exactly. For team.toml, the report replaces team.report.html and
     team.report.json in the current directory. A failed turn does not change the exit code.
 
-    Your home and network are not used, but the functions run without a sandbox.
+    With --budget, a team's models take their own turns, with your engine settings and logins, so
+    runs differ. A run that stops at the budget exits with 1.
+
+    Your home and network are not changed, but the functions run without a sandbox.
     """  # noqa: D301 - Click needs the backspace character.
     report_path = Path(f"{Path(scenario).stem}{REPORT_INFIX}html").absolute()
     report.check_writable(report_path)
     # Anything that an agent prints must stay out of the result.
-    with Progress() as progress, redirect_stdout(sys.stderr):
-        result = simulate(scenario, seed=seed, on_progress=partial(_show_progress, progress, set()))
+    with Progress() as progress, redirect_stdout(sys.stderr), _select_peer(invocation, budget):
+        on_progress = partial(_show_progress, progress, set())
+        result = simulate(scenario, seed=seed, budget=budget, on_progress=on_progress)
     report.write_report(result, Path(scenario).name, report_path)
     value = result.to_json() | {"report": str(report_path)}
     output.print_result(invocation, value, lambda: _format_summary(result, report_path))
     for omission in result.omissions:
         output.print_warning(omission)
+    if result.stopped_at_s is not None:
+        time = report.format_time(result.stopped_at_s)
+        raise SomaError(f"the run stopped at {time}: {result.stop_reason}")
+
+
+def _select_peer(invocation: Invocation, budget: float | None) -> AbstractContextManager[None]:
+    """Let `--home`, `--network` and `--as` choose the peer whose engine settings apply."""
+    if budget is None:
+        return nullcontext()
+    name, network = invocation.name, invocation.network
+    return override_environment(
+        {"PEER_HOME": invocation.home, "PEER_NAME": name, "PEER_NETWORK": network}
+    )
 
 
 def _show_progress(progress: Progress, shown: set[int], fraction: float, turns: int) -> None:
@@ -78,6 +100,8 @@ def _format_summary(result: SimulationResult, report_path: Path) -> Iterator[str
     yield output.bold(report.describe_run(result))
     for label, text in (report.summarize(result) | report.describe_levels(result)).items():
         yield f"{output.dim(label.ljust(9))}  {text}"
+    for label, text in report.describe_costs(result):
+        yield f"{output.dim(label.ljust(9))}  {output.sanitize_line(text)}"
     errors = Counter(turn.error for turn in result.failed_turns)
     for error, count in errors.most_common(MAX_LISTED_ERRORS):
         agent = next(turn.agent for turn in result.failed_turns if turn.error == error)
