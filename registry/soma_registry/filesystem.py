@@ -258,34 +258,6 @@ def make_world_readable(fd: int) -> None:
             raise
 
 
-def read_unchecked(root: DirectoryHandle, path: str, bytes_max: int) -> bytes | None:
-    """Read a file quickly without checking its parents for links, or return None on any failure.
-
-    Use the result only to detect that a file is unchanged. Following a link to bytes that were
-    already verified is harmless, but new content must be read with `read_file_at`.
-
-    Args:
-        root: The root of the shared folder.
-        path: The path relative to the root.
-        bytes_max: The size limit.
-    """
-    try:
-        descriptor = os.open(root.prefix + path, _READ_FLAGS, dir_fd=root.fd)
-    except OSError:
-        return None
-    try:
-        status = os.fstat(descriptor)
-        size = status.st_size
-        if not stat.S_ISREG(status.st_mode) or size > bytes_max:
-            return None
-        data = os.read(descriptor, size + 1)
-        return data if len(data) == size else None
-    except OSError:
-        return None
-    finally:
-        os.close(descriptor)
-
-
 _ROOT_FLAGS = os.O_RDONLY | O_PATH | O_DIRECTORY  # O_PATH needs only search permission.
 _SUBDIRECTORY_FLAGS = _ROOT_FLAGS | O_NOFOLLOW
 

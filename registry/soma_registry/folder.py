@@ -38,7 +38,6 @@ from soma_registry.filesystem import (
     open_folder,
     read_file_at,
     read_range_at,
-    read_unchecked,
     scan_names,
     translate_os_error,
     translating_os_errors,
@@ -156,26 +155,13 @@ class FolderShare:
         results: list[bytes | ShareError | None] = []
         try:
             with self._new_resolver() as resolver:
-                root = resolver.resolve([])
-                for path, names, known_digest in requests:
+                for path, (*folders, name), known_digest in requests:
                     # An open can block for half a minute while the server waits for another client.
                     self.on_progress()
-                    quick_read = (
-                        None if known_digest is None else read_unchecked(root, path, bytes_max)
-                    )
-                    if quick_read is not None and content_digest(quick_read) == known_digest:
-                        results.append(None)
-                        continue
-                    self.on_progress()
-                    *folders, name = names
                     try:
                         data = read_file_at(resolver.resolve(folders), name, path, bytes_max)
-                        is_unchanged = (
-                            known_digest is not None
-                            and data != quick_read
-                            and content_digest(data) == known_digest
-                        )
-                        results.append(None if is_unchanged else data)
+                        is_known = known_digest is not None and content_digest(data) == known_digest
+                        results.append(None if is_known else data)
                     except ShareError as error:
                         results.append(error)
                     except OSError as error:

@@ -24,7 +24,7 @@ Reading
             bytes were read. (NATS: one record is read before its size is known.)
             `read_many` MUST give the result of `read` for each path, in order, with errors in place
             of contents. If the `content_digest` equals the `known` one, it MUST return None
-            instead. Only that check may follow a link (SHARE-2), since it returns no new bytes.
+            instead.
             `read_range` MUST return the bytes from `offset`, fewer than `bytes_max` only at the
             end, and hold no more in memory. SHARE-2 and SHARE-5 apply. Two ranges may come from
             different versions. (git: a file in the tree is read whole. A file over 256 KiB from
