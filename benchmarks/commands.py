@@ -9,9 +9,11 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, deliver, make_notes, temporary_network
+from peer.bus.delivery.write_heartbeat import publish_current_heartbeat
 from peer.coding.code.queue.merge_queue import run_merge_queues
 from peer.coding.sessions.runtime.registry import record_activity, register_session
 from peer.coding.tasks.lifecycle import transitions
@@ -62,6 +64,8 @@ TASKS_PER_STATE = 6
 INSIGHTS = 10_000
 TRIGGER_BOUND = 4
 MAX_MEMORY_MIB = 60
+MANY_PEERS = 200
+MAX_READ_MB = 0.75
 MAX_UNACKNOWLEDGED = 8
 LARGE_DIRECTORIES = 2_500  # More than the search for environment files enters.
 # Several of its words make the detector of secrets look more closely.
@@ -73,6 +77,7 @@ TARGETS = (
     *(f"{command}: at most {bound} times as long as {BARE}" for command, bound in BOUNDS.items()),
     f"a tool hook that shows none of {INSIGHTS:,} insights: at most {TRIGGER_BOUND} times {BARE}",
     f"an idle tick uses at most {MAX_MEMORY_MIB} MiB of memory",
+    f"an idle tick among {MANY_PEERS} peers reads at most {MAX_READ_MB} MB from the shared folder",
 )
 
 # Linux includes the parent's memory in a child's peak, so a small interpreter starts the command.
@@ -87,7 +92,7 @@ sys.exit(status != 0)
 
 
 def run(rounds: int) -> None:
-    """Print the command times and the peak memory of an idle tick."""
+    """Print the command times, and the peak memory and the reads of an idle tick."""
     with temporary_network(NAMES) as network:
         commands = _Commands(network)
         trials: dict[str, Trial] = {
@@ -114,6 +119,36 @@ def run(rounds: int) -> None:
             "peak memory of an idle tick", bound, f"{peak:.1f} MiB", peak <= MAX_MEMORY_MIB
         )
         _compare_tool_hooks(commands, trials[BARE], rounds)
+    measure_tick_reads()
+
+
+def measure_tick_reads() -> None:
+    """Print the bytes that an idle tick reads after every other heartbeat has changed."""
+    with temporary_network(["core"]) as network:
+        network.add_machines(MANY_PEERS - 1)
+        reader, *others = network.peers.values()
+        run_tick(reader)
+        for peer in others:
+            publish_current_heartbeat(peer, halted=False)
+        sizes = []
+        read = os.read
+        share = Path(network.share).resolve()
+
+        def read_and_count(descriptor: int, size: int) -> bytes:
+            data = read(descriptor, size)
+            if Path(f"/proc/self/fd/{descriptor}").resolve().is_relative_to(share):
+                sizes.append(len(data))
+            return data
+
+        with patch("os.read", read_and_count):
+            run_tick(reader)
+    megabytes = sum(sizes) / 1e6
+    print_verdict(
+        f"reads of an idle tick among {MANY_PEERS} peers",
+        f"at most {MAX_READ_MB} MB",
+        f"{megabytes:.2f} MB in {len(sizes)} reads",
+        0 < megabytes <= MAX_READ_MB,
+    )
 
 
 def _compare_tool_hooks(commands: _Commands, bare: Trial, rounds: int) -> None:

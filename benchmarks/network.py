@@ -14,9 +14,14 @@ from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import open_share
 from peer.home.storage.paths import select_identity
 from peer.membership.join import join_network
-from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.admission import (
+    admit_peer,
+    apply_card,
+    fetch_applicant_card,
+    sign_member_changes,
+)
 from peer.membership.stewards.create_network import create_network
-from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.signing import SigningSession, get_roster_and_draft
 from peer.membership.stewards.store import FolderArchive
 from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Note
@@ -73,6 +78,19 @@ class Network:
 
     def _open(self, name: str) -> LocalPeer:
         return open_peer(*select_identity(self.home, "peers", name, None))
+
+    def add_machines(self, count: int) -> None:
+        """Add peers that have homes of their own, in one roster, and tick each of them once."""
+        homes = {f"machine{number}": f"{self.home}{number}" for number in range(count)}
+        members = {}
+        for name, home in homes.items():
+            join_network(home, self.share, name, None, self.clock, self.entropy)
+            members[name] = apply_card(None, fetch_applicant_card(self.signing, name), None)
+        current, draft = get_roster_and_draft(self.signing, self.signing.load_catalog())
+        sign_member_changes(self.signing, current, draft, members)
+        for name, home in homes.items():
+            self.peers[name] = open_peer(*select_identity(home, "peers", name, None))
+            run_tick(self.peers[name])
 
     def close(self) -> None:
         """Close the peers' databases."""

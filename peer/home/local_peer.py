@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from peer.home.turn_journal import TurnJournal
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
+    from soma_registry.heartbeat_cache import HeartbeatCache
 
 HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
@@ -88,6 +89,7 @@ class LocalPeer:
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
+        heartbeat_cache: The heartbeats that the current round of the machine's ticks has read.
         environment_files: By directory, the period and the result of the last search for them.
         lookup_times_ms: The monotonic times of the last hour's knowledge searches for each remote
             address, for rate limiting.
@@ -119,6 +121,7 @@ class LocalPeer:
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
     last_polled_ms: dict[str, int] = field(default_factory=dict)
+    heartbeat_cache: HeartbeatCache | None = None
     environment_files: dict[str, tuple[int, Sequence[str]]] = field(default_factory=dict)
     lookup_times_ms: dict[str, list[int]] = field(default_factory=dict)
     progress: Callable[[int, int, str], None] = _ignore_progress

@@ -6,12 +6,16 @@ Frequently used commands call it to skip a tick when nothing is new. It verifies
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from soma_protocol import canonical
 from soma_protocol.errors import MissingError, RuleError
 from soma_protocol.records import record
 from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.interface import Share, content_digest
+
+if TYPE_CHECKING:
+    from soma_registry.heartbeat_cache import HeartbeatCache
 
 MAX_LISTED_NAMES = 20_000
 
@@ -30,6 +34,7 @@ def detect_changes(
     members: Sequence[str],
     feeds: Mapping[tuple[str, str], int],
     documents: Collection[str],
+    cache: HeartbeatCache | None = None,
 ) -> ChangeSummary:
     """Check the shared folder for new direct messages, published pages and steward documents.
 
@@ -39,6 +44,7 @@ def detect_changes(
         members: The short names of the members whose heartbeats to check.
         feeds: The highest feed sequence number received, by (author, epoch).
         documents: The digests of the steward documents that are already known.
+        cache: The heartbeats that the machine's other peers have just read.
     """
     marker = steward_documents.fetch_marker(share)
     changes = _list_names(share, layout.inbox_folder(local_name))
@@ -47,7 +53,7 @@ def detect_changes(
         for name in _list_names(share, folder):
             if name.endswith(".json") and name.split(".")[-2] not in known_prefixes:
                 changes.append(name)
-    heartbeats = peer_folder.fetch_heartbeats(share, members, [None] * len(members))
+    heartbeats = peer_folder.fetch_heartbeats(share, members, [None] * len(members), cache)
     for data in heartbeats:
         if isinstance(data, bytes) and (
             change := _describe_heartbeat_change(data, local_name, feeds)

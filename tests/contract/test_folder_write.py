@@ -23,6 +23,7 @@ from soma_protocol.errors import (
     SpecialFileError,
 )
 from soma_registry.folder import FolderShare
+from soma_registry.interface import content_digest
 from soma_registry.platform import O_PATH
 from tests.contract.rigs import FOLDER_ACCESS_MODES, FolderRig
 
@@ -33,6 +34,23 @@ def rig(request: pytest.FixtureRequest, tmp_path: Path) -> FolderRig:
     rig.share.make_folder("f")
     rig.share.write("f/a", b"old content")
     return rig
+
+
+@pytest.mark.parametrize("known", [b"old content", b"older content"])
+def test_batch_read_transfers_a_file_once_whether_or_not_it_has_changed(
+    rig: FolderRig, monkeypatch: pytest.MonkeyPatch, known: bytes
+) -> None:
+    """SHARE-5."""
+    chunks: list[bytes] = []
+    read = os.read
+
+    def read_and_record(descriptor: int, size: int) -> bytes:
+        chunks.append(read(descriptor, size))
+        return chunks[-1]
+
+    monkeypatch.setattr(os, "read", read_and_record)
+    rig.share.read_many(["f/a"], 99, [content_digest(known)])
+    assert chunks == [b"old content"]
 
 
 class Tracer:

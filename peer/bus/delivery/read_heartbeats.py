@@ -200,7 +200,9 @@ def _fetch_changed_heartbeats(
         None if neighbour is None or _has_key_arrived(peer, neighbour) else neighbour.digest
         for neighbour in previous_rows
     ]
-    results = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], digests)
+    results = peer_folder.fetch_heartbeats(
+        peer.share, [member.name for member in members], digests, peer.heartbeat_cache
+    )
     return [
         update
         for update in zip(members, results, previous_rows, strict=True)

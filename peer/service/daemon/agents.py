@@ -23,6 +23,7 @@ from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.service.daemon.watcher import FolderScanner
+from peer.service.tick.agents import share_heartbeats
 from peer.service.tick.runner import run_monitored_tick
 from soma_protocol.errors import ShareError, SomaError
 
@@ -88,15 +89,19 @@ class HostedAgents:
         while not self._notified.empty():
             self._due.add(self._notified.get())
         due = sorted(self._due & self._agents.keys())
-        for folder in due:
-            if self._host.should_continue():
-                self._tick(folder)
+        # The round begins only now, so that it sees the heartbeats that made these agents due.
+        with share_heartbeats(self._host, [self._agents[folder].peer for folder in due]):
+            for folder in due:
+                if self._host.should_continue():
+                    self._tick(folder)
         return bool(due)
 
     def _tick(self, folder: str) -> None:
         agent = self._agents[folder]
         agent.peer.next_tick_ms = self._host.next_tick_ms
         try:
+            if is_tick_requested(agent.peer):  # The request may be newer than the round's reads.
+                agent.peer.heartbeat_cache = None
             agent.scanner.has_new_files()  # Files that arrive during the tick then count as new.
             if run_monitored_tick(agent.peer).state == "busy":
                 self._deferred.add(folder)

@@ -2,12 +2,13 @@
 
 An agent is ticked if anything has arrived or is due for it. The idle ones only have to write their
 heartbeats, and take turns at that, so that a job costs about the same however many there are. They
-announce a correspondingly longer interval.
+announce a correspondingly longer interval. The host and its agents read each heartbeat once between
+them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 
 from peer.agents.peers import is_active_agent, open_hosted_agent
@@ -27,12 +28,30 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import ShareError, SomaError
 from soma_registry.batch import get_batching
 from soma_registry.changes import detect_changes
+from soma_registry.heartbeat_cache import HeartbeatCache
 
 
 def tick_agent(peer: LocalPeer) -> TickReport:
     """Run one tick of an agent, which starts a turn if one is due."""
     announce_next_tick(peer)
     return run_monitored_tick(peer)
+
+
+@contextmanager
+def share_heartbeats(host: LocalPeer, agents: Iterable[LocalPeer] = ()) -> Iterator[None]:
+    """Let a host and some of its agents read each heartbeat once for all ticks in the block.
+
+    A nested block adds its agents to the round of the outer one.
+    """
+    cache = host.heartbeat_cache or HeartbeatCache(host.clock.monotonic_ms)
+    joining = [peer for peer in (host, *agents) if peer.heartbeat_cache is None]
+    for peer in joining:
+        peer.heartbeat_cache = cache
+    try:
+        yield
+    finally:
+        for peer in joining:
+            peer.heartbeat_cache = None
 
 
 def tick_agents(
@@ -59,6 +78,7 @@ def tick_agents(
                 else:
                     end_dead_turn(agent)  # It has no more ticks that would clean up its directory.
         agents.sort(key=lambda entry: entry[1].home.state.get(state_keys.LAST_TICK_AT))
+        stack.enter_context(share_heartbeats(host, [agent for _, agent in agents]))
         for position, (folder, agent) in enumerate(agents):
             with _report_error(report):
                 with agent.home.db.pin_data_version(), host.home.db.pin_data_version():
@@ -97,9 +117,10 @@ def _has_work(agent: LocalPeer, host: LocalPeer) -> bool:
         return True
     members = sorted(get_authorization(host).active_members - {agent.name})
     feeds = home.received.get_feed_positions()
+    digests = home.documents.get_digests()
     with get_batching(host.raw_share).snapshot(allow_cached=True):
         scan = detect_changes(
-            host.raw_share, agent.name, members, feeds, home.documents.get_digests()
+            host.raw_share, agent.name, members, feeds, digests, agent.heartbeat_cache
         )
     return bool(scan.change_digest)
 

@@ -20,11 +20,14 @@ def tick_peer(peer: LocalPeer) -> TickReport:
     enable_builtin_checks(peer)
     announce_next_tick(peer)
     try:
-        report = run_monitored_tick(peer)
         if list_agent_folders(peer.folder):
-            from peer.service.tick.agents import tick_agents
+            from peer.service.tick.agents import share_heartbeats, tick_agents
 
-            tick_agents(peer, report)
+            with share_heartbeats(peer):
+                report = run_monitored_tick(peer)
+                tick_agents(peer, report)
+        else:
+            report = run_monitored_tick(peer)
         if (roster := get_authorization(peer).roster) and roster.linked:
             from peer.service.tick.hosted_bridges import tick_bridges
 
