@@ -162,7 +162,19 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         request=turn.request_id,
         requests=keep_first("requests", list_open_requests(peer, turn), MAX_REQUESTS),
     )
-    return add_memories(peer, briefing, subjects)
+    return _count_showings(peer, add_memories(peer, briefing, subjects))
+
+
+def _count_showings(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
+    """Count a briefing's insights as shown, including those of introductions, and return it."""
+    from peer.knowledge.insights.curation.usage import record_showing
+
+    ids = [row.id for row in briefing.insights]
+    for section in list_sections():
+        if section.is_introduction and (data := briefing.sections[section.name]):
+            ids += [row["id"] for row in data["insights"]]
+    record_showing(peer, ids, "briefing")
+    return briefing
 
 
 def _list_causes(

@@ -51,6 +51,7 @@ TABLES = {
     "turn": Table("id"),
     "turn_cause": Table("row_id"),
     "journal_entry": Table("id"),
+    "insight_showing": Table("id"),
     "call": Table("id", has_row_id=True),
     "reported_call": Table("journal_id"),
     "email": Table("id", has_row_id=True),

@@ -664,6 +664,14 @@ CREATE INDEX journal_entry_item ON journal_entry (result) WHERE kind IN ('item',
 CREATE INDEX journal_entry_items ON journal_entry (journal_id, result)
     WHERE kind IN ('item', 'notice') AND instr(result, ' ');
 
+-- The number of an agent's briefings and searches that contained another peer's insight.
+CREATE TABLE insight_showing (
+    id        TEXT PRIMARY KEY,
+    briefings INTEGER NOT NULL,
+    searches  INTEGER NOT NULL,
+    last_at   INTEGER NOT NULL
+) WITHOUT ROWID;
+
 -- The changing calls of an agent. `peer.agents.connections.store` describes the columns.
 CREATE TABLE call (
     id                TEXT PRIMARY KEY,

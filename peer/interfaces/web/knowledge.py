@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from peer.home.text import Row, format_insight_age
 from peer.home.validation import validate_topics
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import HIDDEN_LABELS, OPINION_LABELS
+from peer.interfaces.views.insight_usage import describe_usage, list_shown_insights
 from peer.interfaces.views.knowledge import open_provenance, search_knowledge
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
@@ -22,6 +24,7 @@ from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.scope import describe_repository
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
@@ -49,6 +52,8 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     hits: Sequence[KnowledgeItem]
     if view == "learned" and not (query or author):
         hits = list_learned(peer.local, MAX_LISTED)
+    elif view == "shown" and not (query or author):
+        hits = list_shown_insights(peer.local, MAX_LISTED)
     else:
         view = ""
         # Use full-text search only, because the embedding model takes seconds to load.
@@ -58,6 +63,7 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     values: Row = {"query": query, "author": author, "hits": hits, "topics": {}, "open": []}
     values |= {"view": view, "activities": describe_activity(peer.local, [hit.id for hit in hits])}
     values["hidden_labels"] = HIDDEN_LABELS
+    values |= _summarize_usage(peer, hits)
     if not (query or author or view):
         unanswered = _list_open_questions(peer)
         values |= {"open": unanswered, "topics": _count_topics(peer)}
@@ -67,6 +73,25 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     elif author:
         title = f"Insights by {author}"
     return Page("knowledge.html", "Knowledge", title, values)
+
+
+def _summarize_usage(peer: Peer, hits: Sequence[KnowledgeItem]) -> Row:
+    """Return the usage of each listed insight, and the number of insights with each outcome."""
+    usages = describe_usage(peer.local, [hit.id for hit in hits])
+    verdicts = [{reader.verdict for reader in usage.readers} for usage in usages.values()]
+    return {
+        "usages": usages,
+        "shown_count": sum(map(bool, verdicts)),
+        "verdict_counts": Counter(chain.from_iterable(verdicts)),
+        "has_counts": any(usage.counted or usage.readers for usage in usages.values()),
+        "uncounted": sorted({name for usage in usages.values() for name in usage.uncounted}),
+        "is_linked": _is_linked(peer),
+    }
+
+
+def _is_linked(peer: Peer) -> bool:
+    roster = get_authorization(peer.local).roster
+    return bool(roster and roster.linked)
 
 
 def _count_topics(peer: Peer) -> dict[str, int]:
@@ -198,6 +223,7 @@ def build_insight_page(peer: Peer, request: PageRequest) -> Page:
         "links": links,
         "opinion_labels": OPINION_LABELS,
         "activity": describe_activity(peer.local, [insight.id]).get(insight.id),
+        "is_linked": _is_linked(peer),
         "describe_repository": describe_repository,
     }
     return Page("insight.html", "Knowledge", filters.format_title(insight.text), values)

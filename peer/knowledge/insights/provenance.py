@@ -14,6 +14,7 @@ from peer.home.text import Row, format_timestamp
 from peer.knowledge.insights import models
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from peer.knowledge.insights.curation.caveats import Caveat
+from peer.knowledge.insights.curation.usage import InsightUsage
 from peer.knowledge.insights.models import KnowledgeItem
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.muting import list_muted
@@ -41,6 +42,8 @@ class InsightExplanation(KnowledgeItem):
         derived: The items derived from it.
         omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
         caveats: Warnings about removed paths.
+        usage: The agents that were shown it or have rated it. None for an answer, or if an agent
+            asks.
     """
 
     evidence: tuple[str, ...]
@@ -56,6 +59,7 @@ class InsightExplanation(KnowledgeItem):
     derived: tuple[Row, ...]
     omitted: Row
     caveats: tuple[Caveat, ...] = ()
+    usage: InsightUsage | None = None
 
 
 class Provenance:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import Annotated
 
+from peer.agents.turns.store import TurnStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TASK_VARIABLE, get_agent_name
 from peer.home.local_peer import LocalPeer
@@ -15,9 +17,11 @@ from peer.interfaces.formatting.messages import format_search_hit
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
 from peer.interfaces.views.knowledge import search_knowledge
+from peer.knowledge.insights.curation.usage import record_showing
 from peer.knowledge.insights.recall import Query, RecallResult
 from peer.knowledge.questions.findings import is_searched_above
 from peer.trust.governance.muting import list_muted
+from soma_protocol.errors import HomeError
 
 
 @operation(
@@ -67,6 +71,9 @@ def recall(
     )
     is_agent = peer.caller.is_agent or get_agent_name(peer.caller)
     results = search_knowledge(peer, request, all_squads=not is_agent)
+    if is_agent and peer.home[TurnStore].get_running_turn():
+        with suppress(HomeError):  # A search must also work in a home that cannot be written.
+            record_showing(peer, [hit.id for hit in results.hits], "search")
     muted = "" if results.hits or results.omitted else ", ".join(list_muted(peer.home))
     warning = f"hidden because muted: {muted}; unmute with `peer knowledge mute WHAT --remove`"
     notes = [warning] if muted else []

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row
+from peer.home.text import Row, format_count, format_minute
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import OPINION_LABELS, format_caveats, format_insight
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id
+from peer.interfaces.views.insight_usage import describe_usage
 from peer.interfaces.views.knowledge import explain_insight
+from peer.knowledge.insights.curation.usage import InsightUsage
 from peer.knowledge.insights.provenance import InsightExplanation
+from soma_protocol.records import replace
 
 _SOURCE_LABELS = {"derived-from": "taken from", "answers": "answers", "supersedes": "replaces"}
 _PREVIEW_CHARS = 200
@@ -28,13 +32,16 @@ def why(peer: LocalPeer, id: Id) -> Result[InsightExplanation]:
 
     Its certainty follows from its endorsements, disputes and sources. Each opinion is weighted by
     this peer's own experience with its author. Your own counts fully, and an unknown peer's counts
-    half.
+    half. You also see which of your agents were shown it in a briefing or a search.
 
     Raises:
         NotFoundError: No item matches.
         UsageError: Several items match, or the item is not an insight.
     """
     explanation = explain_insight(peer, id)
+    if not (peer.caller.is_agent or is_agent_home(peer.home)):
+        usages = describe_usage(peer, [explanation.id])
+        explanation = replace(explanation, usage=usages.get(explanation.id))
     return Result(explanation, _format_explanation(explanation))
 
 
@@ -69,6 +76,22 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
     yield from _format_omitted(explanation, "replaced_by")
     yield from (f"  led to {_format_reference(item)}" for item in explanation.derived)
     yield from _format_omitted(explanation, "derived")
+    if explanation.usage:
+        yield from _format_usage(explanation.usage)
+
+
+def _format_usage(usage: InsightUsage) -> Iterator[str]:
+    """Yield the agents that were shown the insight. Their ratings are among the opinions."""
+    shown = [reader for reader in usage.readers if reader.last_shown_at]
+    for reader in shown:
+        briefings = format_count(reader.briefings or 0, "briefing")
+        searches = format_count(reader.searches or 0, "search", "searches")
+        time = format_minute(reader.last_shown_at or "")
+        yield f"shown to {reader.name} in {briefings} and {searches}, last {time} UTC"
+    if usage.counted and not usage.readers:
+        yield f"not yet shown to {usage.counted_label}"
+    if usage.uncounted:
+        yield output.dim(f"unknown whether it was shown to {', '.join(usage.uncounted)}")
 
 
 def _format_omitted(explanation: InsightExplanation, section: str) -> Iterator[str]:

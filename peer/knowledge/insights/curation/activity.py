@@ -1,4 +1,4 @@
-"""Report how insights arose, and whether they helped."""
+"""Report how insights arose, and their standing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from soma_protocol.records import record
 
 @record
 class InsightActivity:
-    """An insight's origin, standing and feedback.
+    """An insight's origin and standing.
 
     Attributes:
         body: The insight, which is untrusted data.
@@ -31,9 +31,6 @@ class InsightActivity:
         is_discredited: Whether its author has been wrong so often that agents are not shown it.
         is_trustworthy: Whether it may enter the local peer's sessions and tasks unasked.
         is_approved: Whether a trusted person stands behind it.
-        helped: The trusted peers whose agents reported that it helped.
-        wrong: Those whose agents reported it as wrong.
-        outdated: Those whose agents reported it as outdated.
     """
 
     body: Insight
@@ -44,9 +41,6 @@ class InsightActivity:
     is_discredited: bool
     is_trustworthy: bool
     is_approved: bool
-    helped: tuple[str, ...]
-    wrong: tuple[str, ...]
-    outdated: tuple[str, ...]
 
     @property
     def is_standing(self) -> bool:
@@ -65,16 +59,6 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
     for node in nodes:
         if not isinstance(body := node.item.body, Insight):
             continue
-        # An insight keeps its record when it is republished as a pinned convention.
-        versions = [node, *knowledge.get_many(body.supersedes).values()]
-        same_ids = [
-            old.id for old in versions if (old.author, old.text) == (node.author, node.text)
-        ]
-        verdicts = {
-            peer.short_name(opinion.witness): opinion.verdict
-            for opinion in scorer.filter_credible(knowledge.list_opinions_on(same_ids))
-            if opinion.is_feedback
-        }
         activities[node.id] = InsightActivity(
             body=body,
             origin=_describe_origin(node, body),
@@ -84,9 +68,6 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
             is_discredited=scorer.is_discredited(node.author),
             is_trustworthy=node in trustworthy,
             is_approved=node.id in approved_ids,
-            helped=tuple(name for name in verdicts if verdicts[name] == "helped"),
-            wrong=tuple(name for name in verdicts if verdicts[name] == "wrong"),
-            outdated=tuple(name for name in verdicts if verdicts[name] == "outdated"),
         )
     return activities
 
