@@ -153,6 +153,7 @@ def send_to_agent(
     attachments: Sequence[AttachmentSource] = (),
     reply_to: str = "",
     may_answer: bool = True,
+    is_forwarded: bool = False,
     in_transaction: Callable[[], None] | None = None,
     person: str = "",
 ) -> Sent:
@@ -167,7 +168,8 @@ def send_to_agent(
         quote: A passage to which it refers. The agent gets it as data.
         attachments: Its files.
         reply_to: The start of the id of a request, or of one of its messages. The text joins it.
-        may_answer: False leaves an open question open, as for a text that someone else wrote.
+        may_answer: False leaves an open question open.
+        is_forwarded: Whether it only passes on another person's message. It answers no question.
         in_transaction: Called in the transaction that stores the message.
         person: The invited person who writes, or "" for the owner.
 
@@ -186,9 +188,12 @@ def send_to_agent(
     )
     parent, request_id = (None, named) if isinstance(named, str) else (named, None)
     is_answer = parent is not None and _awaits_answer(host, name, parent)
+    may_answer = may_answer and not is_forwarded
     if is_answer and not (may_answer and parent and parent.details.get("to_person", "") == person):
         parent, is_answer = None, False
-    body: Body = Question(text=text, quote=quote or None, is_chat=True)
+    body: Body = Question(
+        text=text, quote=quote or None, is_chat=True, is_forwarded=is_forwarded or None
+    )
     if is_answer:
         body = Answer(text=text, quote=quote or None)
 

@@ -89,6 +89,7 @@ class Question:
         known_answer: The id of an item that the author has already found as a possible answer.
         squad: The only squad whose members it is for, or None for all peers.
         is_chat: Whether it continues a chat, so that it may steer a running turn (CAUSE-30).
+        is_forwarded: Whether it only passes on another person's message, which is attached.
         goal: The id of the charter's goal that it serves.
         parent: The id of the author's request for which it is asked.
         quote: A passage to which the text refers. It lacks the author's authority (PHONE-9).
@@ -103,6 +104,7 @@ class Question:
     known_answer: ItemId | None = None
     squad: Word | None = None
     is_chat: bool | None = None
+    is_forwarded: bool | None = None
     goal: Word | None = None
     parent: ItemId | None = None
     quote: Text | None = None
