@@ -430,7 +430,7 @@ def redeem_ticket(
         UsageError: The ticket has another purpose.
         HumanNeededError: A request would be in vain.
     """
-    _check_ticket_usable(network, code, purpose, link, clock.wall_ms())
+    check_ticket_usable(network, code, purpose, link, clock.wall_ms())
     joiner = network.identity
     folder = get_identity_dir(home, "peers", joiner.address, joiner.network)
     root = link.root if link else None
@@ -452,13 +452,14 @@ def redeem_ticket(
     return *ensure_identity(home, network, entropy, for_link=link is not None), signer
 
 
-def _check_ticket_usable(
+def check_ticket_usable(
     network: VerifiedNetwork,
     code: TicketCode,
     purpose: TicketPurpose,
     link: LinkedCluster | None,
     now_ms: int,
 ) -> None:
+    """Raise the errors of `redeem_ticket`, which describes the arguments, without a change."""
     roster = network.roster
     member = roster.get_member(code.name)
     if member is not None and member.active:

@@ -103,7 +103,7 @@ def check_ticket(share: Share, joiner: Identity, ticket: Ticket, now_ms: int) ->
         JoinRefusedError: The ticket has expired, or its admitter can no longer decide.
     """
     admitter = ticket.admitter or ""
-    heartbeat = _fetch_admitter_heartbeat(share, joiner, admitter, ticket.admitter_key)
+    heartbeat = fetch_heartbeat(share, joiner, admitter, ticket.admitter_key)
     if heartbeat is not None:
         if heartbeat.at >= ticket.until:
             raise JoinRefusedError(joiner.name, "expired")
@@ -115,9 +115,8 @@ def check_ticket(share: Share, joiner: Identity, ticket: Ticket, now_ms: int) ->
     return PendingJoin(joiner.name, admitter, bool(is_on))
 
 
-def _fetch_admitter_heartbeat(
-    share: Share, joiner: Identity, name: str, key: str | None
-) -> Heartbeat | None:
+def fetch_heartbeat(share: Share, joiner: Identity, name: str, key: str | None) -> Heartbeat | None:
+    """Read a member's heartbeat, and return None unless it is valid and signed with `key`."""
     [data] = peer_folder.fetch_heartbeats(share, [name], [None])
     if isinstance(data, bytes):
         with suppress(RuleError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 from peer.bus.mail.mailbox import Mailbox
@@ -223,6 +224,30 @@ def link_clusters(site: PeerCli, remote: PeerCli, *options: str) -> None:
     cluster = site("network", "show", "--json").json["cluster"]
     site("network", "link", "add", str(remote.share), *invite_bridge(remote, cluster), *options)
     remote("tick")
+
+
+def link_via_folder(
+    inviter: PeerCli, partner: PeerCli, folder: Path, *, options: Sequence[str] = ()
+) -> None:
+    """Link two stewards' clusters with `--via`, and tick until both can verify each other.
+
+    Args:
+        inviter: The machine that invites.
+        partner: The machine that accepts.
+        folder: The folder between them. Its parent must exist.
+        options: Options for both commands, such as `--export`.
+    """
+    cluster = partner("network", "show", "--json").json["cluster"]
+    code = invite_bridge(inviter, cluster, "--via", str(folder), *options)
+    partner("network", "link", "add", str(folder), *code, *options)
+    tick_machines(inviter, partner)
+
+
+def tick_machines(*machines: PeerCli, rounds: int = 2) -> None:
+    """Tick each machine in turn, with its agents and bridges. Two rounds cross one link."""
+    for _ in range(rounds):
+        for machine in machines:
+            machine("tick")
 
 
 def make_star(*leaves: str) -> list[Network]:

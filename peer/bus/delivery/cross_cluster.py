@@ -33,7 +33,7 @@ from peer.home.item_kinds import load_stored_item, parse_extension_bodies
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import SentPage
-from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.authorization import get_authorization, list_ended_links
 from peer.trust.governance.remote_members import (
     fetch_remote_roster,
     find_encryption_key,
@@ -78,12 +78,13 @@ def rank_bridges(
     """
     authorization = get_authorization(peer)
     neighbours = peer.home.neighbours.all()
+    ended = list_ended_links(peer.home, authorization.roster)
     candidates = []
     for member in authorization.roster.members if authorization.roster else ():
         is_dead = member.name in neighbours and neighbours[member.name].state == "dead"
         tie_breaker = sha256(f"{seed} {member.name}".encode()).digest()
         for link in linked_clusters(member.roles) if member.active else ():
-            if link not in visited:
+            if link not in visited and link not in ended:
                 route_class, specificity = route_sort_key(
                     link, cluster_of(destination), peer.identity.cluster
                 )

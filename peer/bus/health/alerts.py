@@ -42,7 +42,7 @@ def run_self_checks(peer: LocalPeer, report: TickReport) -> None:
     if peer.last_check_ms is not None and now_ms - peer.last_check_ms < MIN_CHECK_INTERVAL_MS:
         return
     peer.last_check_ms = now_ms
-    if is_agent_home(peer.home):
+    if is_agent_home(peer.home) or peer.identity.partner:  # A partner gets no alerts.
         return
     results = {name: run_check(name, check) for name, check in sorted(peer.checks.items())}
     issues = {key: issue for result in results.values() for key, issue in result.issues.items()}

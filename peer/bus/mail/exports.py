@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from peer.home.agent_facts import exports_insights, is_agent_home
 from peer.home.local_peer import LocalPeer
-from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.authorization import get_authorization, list_ended_links
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Answer, Body, Insight, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, linked_clusters
@@ -68,7 +68,8 @@ def list_linked_clusters(peer: LocalPeer) -> list[str]:
     if roster is None:
         return []
     roles = [role for member in roster.members if member.active for role in member.roles]
-    return sorted({*linked_clusters(roles), *(link.cluster for link in roster.linked or ())})
+    clusters = {*linked_clusters(roles), *(link.cluster for link in roster.linked or ())}
+    return sorted(clusters - list_ended_links(peer.home, roster))
 
 
 def name_readers(peer: LocalPeer, *, is_exported: bool) -> str:

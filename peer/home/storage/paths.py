@@ -238,6 +238,8 @@ class Identity:
             use.
         announced_share: The location that stewards last announced, which may have another path
             here.
+        partner: For a bridge's identity in a link folder, the cluster at the other end.
+        bridge: For that identity, the address of the same bridge in the user's own cluster.
     """
 
     name: str
@@ -248,11 +250,18 @@ class Identity:
     for_link: bool = False
     former_shares: tuple[str, ...] = ()
     announced_share: str | None = None
+    partner: str = ""
+    bridge: str = ""
 
     @property
     def address(self) -> str:
         """The full address, `name@cluster`."""
         return f"{self.name}@{self.cluster}"
+
+    @property
+    def reached_cluster(self) -> str:
+        """The cluster that a bridge reaches through this identity. A link folder is no hop."""
+        return self.partner or self.cluster
 
     @property
     def is_removable(self) -> bool:

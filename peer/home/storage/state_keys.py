@@ -188,6 +188,7 @@ LINK_REPORT_CURSOR = KeyFamily(IntKey, "link_report_cursor")  # An item of the s
 LINK_CORRECTION_COUNTS = KeyFamily(BytesKey, "link_correction_counts")
 LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
 LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
+LINK_BRIDGE_CODE = TextKey("link_bridge_code")  # Admits the bridge once the partner has accepted.
 LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.
 FORWARD_COUNT = KeyFamily(TextKey, "forward_count")  # By address: a day and its messages.
 LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its quota counts.

@@ -94,19 +94,26 @@ def _format_direction(end: LinkStatus, *, has_reverse: bool) -> Iterator[str]:
         since = f" since {format_minute(end.outage_since)}" if end.outage_since else ""
         yield output.dim(f"{end.cluster} is unavailable{since} ({output.sanitize_line(end.error)})")
     others = f"; other bridges: {', '.join(end.other_bridges)}" if end.other_bridges else ""
-    if end.waiting_for is not None:
+    if end.has_ended:
+        yield f"{heading} has left, so the link has ended"
+        yield f"  to clear it: peer network link remove {end.source}"
+    elif end.via and end.waiting_for:
+        yield f"{heading} waits until a machine of {end.cluster} has synced the link"
+    elif end.waiting_for is not None:
         yield f"{heading} waits until {end.waiting_for}@{end.cluster} has synced"
     elif not end.local:
         yield f"{heading} may forward from another machine{others}"
     elif not has_reverse:
         yield f"{heading} forwards nothing; {end.source} does not allow the link"
     elif not end.active:
-        yield f"{heading} forwards once its peer in {end.source} is admitted"
+        yield f"{heading} forwards once {end.source} has admitted the bridge"
     else:
         last = end.last_forwarded_at
         latest = "no items yet" if last is None else f"last item {format_minute(last)}"
         allowance = f"{end.remaining_allowance:,} more allowed this week"
         yield f"{heading} forwards: {latest}, {allowance}{others}"
+    if end.via:
+        yield f"  through {output.sanitize_line(end.via)}"
     if end.requires_endorsement:
         yield "  its insights reach agents only after a person has endorsed them"
     for row in end.waiting:
@@ -191,6 +198,18 @@ def _confirm_export(names: Collection[str], remote: str) -> bool:
     )
     output.print_note(textwrap.fill(explanation, 80))
     return click.confirm("Let them export?", default=False, err=True)
+
+
+def describe_link_folder(partner: str) -> list[str]:
+    """Return the lines that tell a user what the other side of a link folder gets."""
+    return textwrap.wrap(
+        f"{partner} will get the insights, questions and messages that you export, also earlier "
+        "insights without the topic `local`. To verify them, it gets your signed list of members, "
+        "roles and links, and it sees when your bridge runs. It gets no cluster key, charter, "
+        "alerts or spending. What your other links export passes on to it with their lists of "
+        "members, and the reverse.",
+        80,
+    )
 
 
 def describe_exports(home: str, cluster: str) -> Iterator[str]:

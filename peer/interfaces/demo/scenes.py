@@ -118,11 +118,10 @@ class Demo:
         _create_cluster(self.depot, "depot")
         self._add_agent(self.depot, "packer")
         self.depot.start_service()
-        invitation = self._type(self.depot, "member", "invite", "shop", "--link")
+        folder = "../between"
+        invitation = self._type(self.depot, "member", "invite", "shop", "--link", "--via", folder)
         code = invitation.partition("--code")[2].split()[0]
-        self._type(
-            self.laptop, "network", "link", "add", "../depot-drive", "--export", "--code", code
-        )
+        self._type(self.laptop, "network", "link", "add", folder, "--export", "--code", code)
         self._type(self.laptop, "send", "clerk", f"Lesson: {LESSON}")
 
         def find_lesson() -> object:

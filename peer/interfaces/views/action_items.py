@@ -41,8 +41,8 @@ from peer.interfaces.views.hooks import (
 from peer.interfaces.views.models import make_action_item
 from peer.interfaces.views.questions import list_agent_messages, list_direct_questions
 from peer.membership.stewards.verify import list_signed_halts
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import has_agents
+from peer.trust.governance.authorization import get_authorization, list_ended_links
+from peer.trust.governance.home_peers import has_agents, is_bridge_name
 from peer.trust.governance.refresh import read_local_documents, verify_marker
 from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, show
 from soma_protocol.errors import ShareError
@@ -312,6 +312,11 @@ _HOLDS: dict[HoldReason, tuple[str, str]] = {
 def list_key_items(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield the reason why the peer cannot publish, and for a steward the members that left."""
     auth = get_authorization(peer)
+    ended = list_ended_links(peer.home, auth.roster) if auth.is_mailbox else set()
+    for cluster in sorted(ended):
+        text = f"the link with {cluster} has ended; agents no longer get its insights"
+        remedy = f"run `peer network link remove {cluster}`"
+        yield make_action_item(peer, "departed_member", cluster, text, remedy, severity="warn")
     if not peer.is_encrypted or auth.member is None or auth.member.pool:
         return
     # An agent's sandbox hides the private keys, which says nothing about the peer.
@@ -328,6 +333,7 @@ def list_key_items(peer: LocalPeer) -> Iterator[ActionItem]:
             neighbour.lifecycle == "left"
             and name in auth.active_members
             and not get_worker_pool(name)
+            and not any(is_bridge_name(name, cluster) for cluster in ended)
         ):
             text = f"{name} has left, but can still read newly published items and return"
             remedy = f"end its access with `peer member revoke {peer.full_address(name)}`"

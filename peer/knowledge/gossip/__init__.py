@@ -8,5 +8,6 @@ original author's signature.
 - `matching` finds the insights that go down a hierarchy for a question.
 - `routing` forwards direct messages hop by hop.
 - `ingest` accepts the items that a bridge has forwarded.
-- `status` creates links and reports their state, and `bridges` signs them.
+- `bridges` creates a direct link, and `link_folder` one through a folder between two owners.
+- `link_lifecycle` completes and ends links, and `status` reports their state.
 """

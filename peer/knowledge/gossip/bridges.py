@@ -73,8 +73,10 @@ def create_link(
     own_keys = {ticket.key for ticket in (roster and roster.tickets) or ()}
     by_side = {parse_code(code).signer.key in own_keys: code for code in codes}
     ends = (
-        _End(host, cluster, path, local.cluster, by_side.get(False), stewards[path]),
-        _End(host, local.cluster, local.share, cluster, by_side.get(True), stewards[local.share]),
+        BridgeEnd(host, cluster, path, local.cluster, by_side.get(False), stewards[path]),
+        BridgeEnd(
+            host, local.cluster, local.share, cluster, by_side.get(True), stewards[local.share]
+        ),
     )
     if ends[0].existing and ends[0].existing.network != network:
         raise UsageError(
@@ -101,11 +103,22 @@ def _check_linkable(host: LocalPeer, path: str) -> tuple[str, str]:
     """Return a shared folder's cluster and network, or raise `UsageError` if it is unsuitable."""
     assert host.folder is not None
     local = host.identity
-    if find_host_folder(host.folder):
-        raise UsageError("an agent cannot be a bridge", "leave out --as, and one is created")
+    check_may_host(host)
     cluster, root = verify_network_marker(fetch_marker(path, get_home_root(host.folder)), None)
     if (cluster, root.hash) == (local.cluster, local.network):
         raise UsageError(f"{path} is your own cluster", "give the other cluster's shared folder")
+    check_link_names(local, cluster, path)
+    return cluster, root.hash
+
+
+def check_may_host(host: LocalPeer) -> None:
+    """Raise `UsageError` if a peer is an agent, which runs no bridge."""
+    if find_host_folder(host.folder):
+        raise UsageError("an agent cannot be a bridge", "leave out --as, and one is created")
+
+
+def check_link_names(local: Identity, cluster: str, path: str) -> None:
+    """Raise `UsageError` if its name keeps the cluster that `path` leads to from being linked."""
     if cluster == local.cluster:
         raise UsageError(
             f"the cluster in {path} and the cluster of {local.name} are both called {cluster}, but "
@@ -113,13 +126,13 @@ def _check_linkable(host: LocalPeer, path: str) -> tuple[str, str]:
         )
     make_link_role(cluster, local.cluster)
     make_link_role(local.cluster, cluster)
-    return cluster, root.hash
 
 
-class _End:
+class BridgeEnd:
     """The bridge's identity in `cluster`, which forwards from `source`.
 
-    Creating it changes nothing, and raises `HumanNeededError` if there is no way to join.
+    Creating it changes nothing, and raises `HumanNeededError` if there is no way to join. With
+    `is_dedicated`, it is never the user's own peer, so it can leave when the link ends.
     """
 
     def __init__(
@@ -130,6 +143,8 @@ class _End:
         source: str,
         code: str | None,
         steward: OpenSteward | None,
+        *,
+        is_dedicated: bool = False,
     ) -> None:
         assert host.folder is not None
         self.cluster = cluster
@@ -140,6 +155,7 @@ class _End:
         self._source = source
         self._code = code
         self._steward = steward
+        self._is_dedicated = is_dedicated
         with open_link_peers(self._home, cluster) as peers:
             bridges = [peer.identity for peer in peers if source in list_source_clusters(peer)]
             self._reusable = [peer.name for peer in peers if peer.identity.for_link]
@@ -173,7 +189,8 @@ class _End:
 
     def _choose_identity(self, signing: SigningSession) -> Identity:
         host = self._host
-        if host.identity.cluster == self.cluster and not get_authorization(host).is_mailbox:
+        may_be_host = not (self._is_dedicated or get_authorization(host).is_mailbox)
+        if host.identity.cluster == self.cluster and may_be_host:
             return host.identity
         name = choose_bridge_name(self._source, load_admitted_roster(signing), self._reusable)
         root = signing.load_catalog().trust.hash

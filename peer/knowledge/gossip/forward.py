@@ -23,8 +23,12 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.link import (
     Link,
+    add_deadline,
+    find_partner_bridge,
     get_target_id,
     has_body,
+    has_partner_left,
+    is_linked,
     list_superseded_ids,
     open_linked_identity,
     refresh_linked_documents,
@@ -36,7 +40,7 @@ from peer.knowledge.questions.linked import list_upward_bridges
 from peer.knowledge.storage.gossip import GossipStore
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.remote_members import publish_remote_rosters
+from peer.trust.governance.remote_members import fetch_remote_roster, publish_remote_rosters
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, UsageError
 from soma_protocol.messages import KNOWLEDGE_KINDS, Erasure, Insight, Question, Relay
@@ -73,11 +77,13 @@ def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, 
     with open_linked_identity(peer, cluster) as remote:
         if remote is None or not peer.home.state.has(state_keys.LINK_START_ROW_ID[cluster]):
             _start_link(peer, cluster)
-        if remote is None or not _may_act(remote):
+        if remote is None or not _may_forward(remote, peer):
             return 0
         link = Link(peer, remote)
         # Rosters go first, because recipients need them to verify the mail.
         with suppress(ShareError):
+            if remote.identity.partner and (partner_bridge := find_partner_bridge(remote)):
+                fetch_remote_roster(add_deadline(remote), cluster, partner_bridge.name)
             publish_remote_rosters(peer, remote, all_linked)
         route_messages(link)
         count = forward_erasures(link)
@@ -92,11 +98,13 @@ def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, 
         return count
 
 
-def _may_act(remote: LocalPeer) -> bool:
-    """Return whether the linked identity may act, including halts since its last tick."""
+def _may_forward(remote: LocalPeer, peer: LocalPeer) -> bool:
+    """Return whether the link is open, including halts and removals since the last tick."""
     with suppress(ShareError):  # A removable drive is unavailable most of the time.
         refresh_linked_documents(remote)
-    return get_authorization(remote).may_act
+    if peer.identity.partner and has_partner_left(peer):
+        return False
+    return get_authorization(remote).may_act and is_linked(remote, peer)
 
 
 def _start_link(peer: LocalPeer, cluster: str) -> None:
@@ -260,7 +268,7 @@ def _select_for_descent(link: Link, news: list[KnowledgeNode], rated_ids: set[st
 
 def _is_forwardable(link: Link, node: KnowledgeNode) -> bool:
     """Return whether an item is unerased knowledge from outside the destination cluster."""
-    is_local = cluster_of(node.author) == link.peer.identity.cluster
+    is_local = cluster_of(node.author) == link.destination
     return node.kind in KNOWLEDGE_KINDS and not is_local and has_body(node)
 
 

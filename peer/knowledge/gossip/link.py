@@ -12,11 +12,12 @@ from peer.home import ingest
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.storage.paths import Identity, get_home_root, list_identities
 from peer.knowledge.storage.gossip import GossipStore, ItemSource
 from peer.knowledge.storage.graph import KnowledgeStore
+from peer.membership.pending_join import fetch_heartbeat
 from peer.trust.governance import charter_rules
-from peer.trust.governance.authorization import Authorization, get_authorization
+from peer.trust.governance.authorization import Authorization, get_authorization, list_ended_links
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.remote_members import (
     ForwardedAuthors,
@@ -25,7 +26,7 @@ from peer.trust.governance.remote_members import (
 )
 from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError, ShareUnavailableError
-from soma_protocol.governance.documents import is_below, is_in_scope
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Member, is_below, is_in_scope
 from soma_protocol.messages import Answer, Body, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -62,6 +63,8 @@ class Link:
         peer: The bridge's identity in the destination cluster, which publishes the relays.
         remote: The bridge's identity in the source cluster.
         source: The name of the source cluster.
+        destination: The name of the destination cluster. If one of the identities is in a link
+            folder, the cluster at the folder's other end counts as its cluster.
         is_upward: Whether the source lies in the destination.
         is_downward: Whether the destination lies in the source.
         is_vertical: Whether either is the case. If not, the clusters are equals.
@@ -70,9 +73,10 @@ class Link:
     def __init__(self, peer: LocalPeer, remote: LocalPeer) -> None:
         self.peer = peer
         self.remote = remote
-        self.source = remote.identity.cluster
-        self.is_upward = is_below(self.source, peer.identity.cluster)
-        self.is_downward = is_below(peer.identity.cluster, self.source)
+        self.source = remote.identity.reached_cluster
+        self.destination = peer.identity.reached_cluster
+        self.is_upward = is_below(self.source, self.destination)
+        self.is_downward = is_below(self.destination, self.source)
         self.is_vertical = self.is_upward or self.is_downward
         self._sources: dict[str, ItemSource | None] = {}
         self._pages: dict[ItemSource, ItemSource] = {}
@@ -92,7 +96,7 @@ class Link:
     def get_start_row_id(self) -> int:
         """Return the row id of the source's newest knowledge item that predates the link."""
         home = self.remote.home
-        key = state_keys.LINK_START_ROW_ID[self.peer.identity.cluster]
+        key = state_keys.LINK_START_ROW_ID[self.destination]
         return home.state.get(key) if home.state.has(key) else home.nodes.get_newest_row_id()
 
     def find_source(self, item_id: str) -> ItemSource | None:
@@ -113,7 +117,7 @@ class Link:
 
     def _divide_visits(self, question: KnowledgeNode, relay_data: bytes) -> int:
         """Divide the visits in one relay, or those of a local question if `relay_data` is empty."""
-        destination = self.peer.identity.cluster
+        destination = self.destination
         visits = limits.question_visits_max
         visited = {cluster_of(question.author)}
         if relay_data:
@@ -121,6 +125,8 @@ class Link:
             path = body.get("path", ())
             visits = min(body.get("visits", 0), visits - len(path) - 1)
             visited.update(map(cluster_of, path))
+        if self.remote.identity.partner and destination not in visited:
+            return visits + 1  # The partner's bridge has already counted the destination.
         if visits <= 0 or destination in visited:
             return 0
         linked = {*_count_bridges(get_authorization(self.remote)), destination} - visited
@@ -131,19 +137,26 @@ class Link:
     def find_returning_items(self, ids: Collection[str]) -> set[str]:
         """Return the ids of the items that the source has received from the destination."""
         sources = self.remote.home[GossipStore].get_source_clusters(ids)
-        return {item_id for item_id in sources if self.peer.identity.cluster in sources[item_id]}
+        return {item_id for item_id in sources if self.destination in sources[item_id]}
 
     def is_from_ancestor(self, node: KnowledgeNode) -> bool:
         """Return whether an item was written in a region that the destination lies in."""
-        return is_below(self.peer.identity.cluster, cluster_of(node.author))
+        return is_below(self.destination, cluster_of(node.author))
 
     def find_unlinked_items(self, ids: Collection[str]) -> set[str]:
         """Return the ids of the items that reached the source only over links that have ended.
 
         They must not spread further, because a retraction or erasure could no longer follow them.
+        A link folder is the source only of what the partner's bridge has brought.
         """
         sources = self.remote.home[GossipStore].get_source_clusters(ids)
-        links = _count_bridges(get_authorization(self.remote)) if sources else ()
+        if self.remote.identity.partner:
+            return {item_id for item_id in ids if self.source not in sources.get(item_id, ())}
+        if not sources:
+            return set()
+        authorization = get_authorization(self.remote)
+        ended = list_ended_links(self.remote.home, authorization.roster)
+        links = _count_bridges(authorization).keys() - ended
         return {item_id for item_id, clusters in sources.items() if clusters.isdisjoint(links)}
 
     def build_relays(
@@ -167,7 +180,7 @@ class Link:
             page = canonical.decode(source.page)
             path = tuple[str, ...]()
             if source.bridge is not None:
-                path = (*page["body"].get("path", ()), source.bridge)
+                path = self.extend_path(page["body"].get("path", ()), source.bridge)
                 page = page["body"]["page"]
             included = {item.hash: item.data for item in page_items}
             body = build_relay(page, included, path[-limits.path_max :])
@@ -176,6 +189,10 @@ class Link:
                 key = page["signed"]["key"]
                 bundles.append(RelayBundle(relay, key, page_items))
         return bundles
+
+    def extend_path(self, path: Iterable[str], bridge: str) -> tuple[str, ...]:
+        """Add a bridge of the source to a relay's path, unless the source is a link folder."""
+        return (*path,) if self.remote.identity.partner else (*path, bridge)
 
     def compose(
         self, body: Body, re: str | None = None, thread: str | None = None, depth: int = 0
@@ -341,16 +358,16 @@ def open_linked_identity(peer: LocalPeer, cluster: str) -> Iterator[LocalPeer | 
     """
     if peer.folder is None:
         remote = peer.linked.get(cluster)
-        yield remote if remote is not None and _is_linked(remote, peer) else None
+        yield remote if remote is not None and is_linked(remote, peer) else None
         return
     for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
-        if identity.cluster == cluster:
+        if identity.reached_cluster == cluster and _may_pair(identity, peer.identity):
             remote = open_peer(folder, identity, clock=peer.clock, entropy=peer.entropy)
             try:
-                if identity.for_link and not _is_linked(remote, peer):
+                if identity.for_link and not is_linked(remote, peer):
                     with suppress(ShareError):  # It may not have ticked since it was admitted.
                         refresh_linked_documents(remote)
-                if _is_linked(remote, peer):
+                if is_linked(remote, peer):
                     yield remote
                     return
             finally:
@@ -364,13 +381,44 @@ def refresh_linked_documents(remote: LocalPeer) -> None:
     Raises:
         ShareError: Its shared folder is unavailable or hangs.
     """
-    if remote.folder is not None:
-        remote = remote.with_deadline(remote.clock.monotonic_ms() + MAX_REFRESH_MS)
-    refresh_documents(remote, fail_fast=True)
+    refresh_documents(remote if remote.folder is None else add_deadline(remote), fail_fast=True)
 
 
-def _is_linked(remote: LocalPeer, peer: LocalPeer) -> bool:
-    return peer.identity.cluster in get_authorization(remote).linked_clusters
+def add_deadline(peer: LocalPeer) -> LocalPeer:
+    """Return an identity that gives up if its shared folder hangs."""
+    return peer.with_deadline(peer.clock.monotonic_ms() + MAX_REFRESH_MS)
+
+
+def _may_pair(first: Identity, second: Identity) -> bool:
+    """Return False if a link folder is for another bridge, whichever roles its roster grants."""
+    return first.bridge in ("", second.address) and second.bridge in ("", first.address)
+
+
+def is_linked(remote: LocalPeer, peer: LocalPeer) -> bool:
+    """Return whether the roster of `remote` lets it forward from the cluster of `peer`."""
+    return peer.identity.reached_cluster in get_authorization(remote).linked_clusters
+
+
+def find_partner_bridge(peer: LocalPeer) -> Member | None:
+    """Return the other member of a link folder, or None if it has not joined."""
+    roster = get_authorization(peer).roster
+    members = roster.members if roster else ()
+    role = LINK_ROLE_PREFIX + peer.identity.partner
+    return next((member for member in members if member.active and role in member.roles), None)
+
+
+def has_partner_left(peer: LocalPeer) -> bool:
+    """Return whether the other end of a link folder has ended the link, by its heartbeat now.
+
+    Raises:
+        ShareError: The link folder is unavailable.
+    """
+    member = find_partner_bridge(peer)
+    if member is None:
+        return False
+    heartbeat = fetch_heartbeat(peer.share, peer.identity, member.name, member.keys[-1].key)
+    last_seen = heartbeat or peer.home.neighbours.all().get(member.name)
+    return last_seen is not None and last_seen.lifecycle == "left"
 
 
 def has_body(node: KnowledgeNode) -> bool:

@@ -18,7 +18,7 @@ from hashlib import sha256
 from peer.bus.delivery import cross_cluster
 from peer.home.item_kinds import load_stored_item
 from peer.home.storage import state_keys
-from peer.knowledge.gossip.link import Link
+from peer.knowledge.gossip.link import Link, find_partner_bridge
 from peer.knowledge.storage.gossip import GossipStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import fetch_remote_roster, track_remote_roster
@@ -101,7 +101,7 @@ def _copy_attachments(link: Link, relays: Iterable[Item]) -> None:
 def _route_relay(link: Link, relay: Item, key: str) -> bool:
     """Forward a relay if this link is its next hop. Must be called inside a transaction."""
     peer = link.peer
-    local_cluster = link.peer.identity.cluster
+    local_cluster = link.destination
     assert isinstance(relay.body, Relay)
     try:
         mail = cross_cluster.verify_relayed_mail(link.remote, relay, key)
@@ -111,7 +111,7 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
     destination = cluster_of(mail.to)
     path = relay.body.path
     if sender != mail.author:
-        path = (*path, sender)
+        path = link.extend_path(path, sender)
     visited = {link.source, *map(cluster_of, (mail.author, *path))}
     mail_key = _compute_mail_key(mail)
     # The shared prefix lets the bridge count earlier attempts among its own items.
@@ -128,7 +128,10 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         return False
     if mail.to == peer.address:
         return _deliver_locally(link, mail, relay)
-    if destination == local_cluster:
+    if peer.identity.partner:
+        partner_bridge = find_partner_bridge(peer)
+        next_hops = [peer.full_address(partner_bridge.name)] if partner_bridge else []
+    elif destination == local_cluster:
         next_hops = [mail.to] if get_authorization(peer).admits(mail.to) else []
     else:
         next_hops = cross_cluster.rank_bridges(peer, mail.to, visited | {local_cluster}, mail_key)
@@ -247,6 +250,8 @@ def _report_unreachable(link: Link, mail: RelayedMail) -> None:
     peer = link.peer
     cluster = link.peer.identity.cluster
     item_id = mail.encrypted.item
+    if peer.identity.partner:
+        return  # The partner has yet to accept the link, and the author will retry.
     if item_id is None or peer.home[GossipStore].count_own_replies(item_id):
         return  # The author keeps retrying, but is notified only once.
     reason = (

@@ -240,7 +240,7 @@ class Selection:
         bridges = self._remote.home.nodes.get_bridges(ids)
         for node in self._filter_exportable(unchecked):
             self._is_matchable[node.id] = node.is_public and not (
-                cluster_of(node.author) == self._peer.identity.cluster
+                cluster_of(node.author) == self._link.destination
                 or (self._link.is_from_ancestor(node) and self._is_known(node.id))
                 or self._authors.is_unverified(node.id, node.author)
                 or self._should_hold(node, edges[node.id], bridges[node.id])
@@ -330,7 +330,7 @@ class Selection:
         if question is None or question.kind != Question.kind:
             return not self._link.is_downward
         sources = home[GossipStore].get_source_clusters([question.id]).get(question.id, ())
-        return self._peer.identity.cluster in (cluster_of(question.author), *sources)
+        return self._link.destination in (cluster_of(question.author), *sources)
 
     def _has_come_up(self, node: KnowledgeNode) -> bool:
         """Return whether an item has reached the source only from clusters below it."""

@@ -14,14 +14,14 @@ from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import list_identities
 from peer.home.text import JsonModel, Row, format_timestamp
-from peer.knowledge.gossip.link import get_forwarding_budget
+from peer.knowledge.gossip.link import find_partner_bridge, get_forwarding_budget
 from peer.knowledge.storage.gossip import GossipStore
 from peer.membership.pending_join import find_open_ticket
-from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.authorization import get_authorization, list_ended_links
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import ShareError
 from soma_protocol.records import record, replace
-from soma_protocol.relay import linked_clusters
+from soma_protocol.relay import cluster_of, linked_clusters
 
 
 @record
@@ -42,6 +42,8 @@ class LinkStatus(JsonModel):
         local: Whether the bridge is in this home. If not, only its authorization is known.
         outage_since: When a tick first found the shared folder unavailable.
         requires_endorsement: Whether agents in `cluster` get these insights only once endorsed.
+        via: The link folder, if this direction writes to one.
+        has_ended: Whether all bridges have left, as they do when the other side removes the link.
         agents: The agents of `cluster`, if the caller has added them. Each has `name`, `machine`,
             `is_local`, `exports_insights` and `reads_linked_insights`.
     """
@@ -59,6 +61,8 @@ class LinkStatus(JsonModel):
     local: bool = False
     outage_since: str | None = None
     requires_endorsement: bool = False
+    via: str | None = None
+    has_ended: bool = False
     agents: tuple[Row, ...] = ()
 
 
@@ -101,7 +105,7 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
     with open_link_peers(home, errors=errors) as peers:
         for peer in peers:
             roster = get_authorization(peer).roster
-            for member in roster.members if roster else ():
+            for member in roster.members if roster and not peer.identity.partner else ():
                 for source in linked_clusters(member.roles) if member.active else ():
                     external[source, peer.identity.cluster] = _build_external_status(peer, source)
             error = errors.get(peer.address)
@@ -119,7 +123,7 @@ def list_unused_bridges(home: str) -> list[str]:
     """Return the addresses of a home's bridge identities whose links no longer exist."""
     addresses = []
     for folder, identity in list_identities(home, "peers", errors=[]):
-        if identity.for_link:
+        if identity.for_link and not identity.partner:
             peer = open_peer(folder, identity)
             with closing(peer.home):
                 with suppress(ShareError):
@@ -132,6 +136,8 @@ def list_unused_bridges(home: str) -> list[str]:
 
 def list_source_clusters(peer: LocalPeer) -> list[str]:
     """Return the clusters that a peer may forward from or has asked to forward from."""
+    if peer.identity.bridge:
+        return [cluster_of(peer.identity.bridge)]
     ticket = find_open_ticket(peer)
     return [ticket.link] if ticket and ticket.link else [*get_authorization(peer).linked_clusters]
 
@@ -153,7 +159,8 @@ def _build_external_status(peer: LocalPeer, source: str) -> LinkStatus:
     bridge, *others = _list_bridges(peer, source) or [peer.name]
     return LinkStatus(
         source=source,
-        cluster=peer.identity.cluster,
+        cluster=peer.identity.reached_cluster,
+        has_ended=source in list_ended_links(peer.home, roster),
         bridge=bridge,
         other_bridges=tuple(others),
         requires_endorsement=any(
@@ -168,6 +175,9 @@ def _build_status(peer: LocalPeer, source: str, folder_error: str | None) -> Lin
     bridges = _list_bridges(peer, source)
     is_authorized = authorization.member is not None and peer.name in bridges
     ticket = find_open_ticket(peer)
+    waiting_for = ticket.admitter if ticket else None
+    if peer.identity.partner and not (is_authorized and find_partner_bridge(peer)):
+        waiting_for = peer.identity.partner
     last_forward_ms = home[GossipStore].get_last_forward_ms(peer.address)
     outage = home.problems.get_outage()
     used = home[GossipStore].count_forwarded(peer.address, source, home.state.age_days - 7)
@@ -175,7 +185,8 @@ def _build_status(peer: LocalPeer, source: str, folder_error: str | None) -> Lin
         _build_external_status(peer, source),
         local=True,
         bridge=peer.name,
-        waiting_for=ticket.admitter if ticket else None,
+        waiting_for=waiting_for,
+        via=peer.identity.share if peer.identity.partner else None,
         last_forwarded_at=None if last_forward_ms is None else format_timestamp(last_forward_ms),
         remaining_allowance=max(get_forwarding_budget(peer, source) - used, 0)
         if is_authorized

@@ -210,7 +210,7 @@ def _find_admitted_authors(scorer: ReputationScorer, authors: Collection[str]) -
     roster = classifier.roster
     if roster is None or not authors:
         return set()
-    open_links = list_open_links(roster)
+    open_links = list_open_links(scorer.home, roster)
     admitted = set()
     for author in authors:
         cluster = author.partition("@")[2]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -17,7 +17,6 @@ from peer.membership.stewards.known_admissions import iter_local_peers
 from peer.membership.stewards.signing import (
     SigningSession,
     get_roster_and_draft,
-    load_admitted_roster,
 )
 from peer.platform.shell import quote_argument
 from peer.trust.policy import may_inherit_agent
@@ -329,17 +328,6 @@ def unlink_cluster(signing: SigningSession, cluster: str) -> tuple[list[str], bo
     """
     role = make_link_role(cluster, signing.identity.cluster)
     return change_roles(signing, lambda member: remove_role(member, role), unlinked=cluster)
-
-
-def list_foreign_guests(signing: SigningSession, candidates: Collection[str]) -> list[str]:
-    """Return those candidates that are active members of another home, and have no role."""
-    roster = apply_revocations(signing.load_catalog().trust, load_admitted_roster(signing))
-    return [
-        member.name
-        for member in roster.members
-        if member.name in candidates and member.active and not member.roles
-        if not any(_is_local_key(signing, entry.key) for entry in member.keys)
-    ]
 
 
 def change_roles(
@@ -683,7 +671,10 @@ def make_link_role(cluster: str, local_cluster: str) -> str:
     except RuleError as error:
         raise UsageError(f"invalid cluster name {cluster!r}: {error.reason}") from error
     if cluster == local_cluster:
-        raise UsageError(f"{cluster} is the local cluster; specify the cluster to link to")
+        raise UsageError(
+            f"{cluster} is the local cluster; specify the cluster to link to. If that has the same "
+            "name, recreate one of them with `peer init DIR --cluster NAME`"
+        )
     if len(role := LINK_ROLE_PREFIX + cluster) > limits.word_chars_max:
         max_chars = limits.word_chars_max - len(LINK_ROLE_PREFIX)
         raise UsageError(

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from peer.home import keys
 from peer.home.clock import Clock, Entropy
@@ -45,7 +46,7 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.governance.trust import ROLES, build_root_trust
 from soma_protocol.governance.verify import build_marker
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer
 from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
@@ -100,7 +101,7 @@ def create_network(
         MissingError: The folder's parent directory does not exist.
     """
     _check_names(cluster, steward)
-    path, share = _create_empty_share(home, share_path, steward, entropy)
+    path, share = create_empty_share(home, share_path, steward, entropy)
     seed = entropy.random_bytes(limits.seed_bytes)
     signer = Signer(seed)
     now = clock.wall_ms()
@@ -151,7 +152,7 @@ def create_cluster(
     signing.preview(body, catalog)
     body = attach_cluster_key(body, catalog, [signing.unlock()], signing.entropy)
     roster = signing.sign_and_verify(body, catalog.trust, [signing.unlock()])
-    _, share = _create_empty_share(signing.home, share_path, steward, signing.entropy)
+    _, share = create_empty_share(signing.home, share_path, steward, signing.entropy)
     _store_peer_key(signing.home, f"{steward}@{cluster}", network, mailbox_seed)
     with get_batching(share).batch():
         steward_documents.create_network_folders(share)
@@ -183,7 +184,7 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
             raise UsageError(
                 f"{path} belongs to another network or cluster; choose a new folder"
             ) from None
-        _, share = _create_empty_share(signing.home, path, steward.name, signing.entropy)
+        _, share = create_empty_share(signing.home, path, steward.name, signing.entropy)
         # The marker goes first, so that a retry recognizes the folder after an interruption.
         share.write(
             layout.MARKER, build_marker(steward.cluster, catalog.documents[steward.network].data)
@@ -204,7 +205,7 @@ def _check_names(cluster: str, steward: str) -> None:
         raise UsageError(f"{error.reason}; choose another name") from error
 
 
-def _create_empty_share(
+def create_empty_share(
     home: str, share_path: str, steward: str, entropy: Entropy
 ) -> tuple[str, Share]:
     """Create or open an empty shared folder, and return its normalized path and the folder."""
@@ -284,23 +285,25 @@ def build_first_root(steward: str, signer: Signer, now_ms: int, *, encrypted: bo
 
 def initialize_share(
     share: Share,
-    archive: DocumentArchive,
+    archive: DocumentArchive | None,
     cluster: str,
     signed_root: bytes,
     signer: Signer,
     now_ms: int,
     members: tuple[Member, ...] = (),
+    **roster_fields: Any,
 ) -> None:
     """Write a new network's root, charter, roster and finally `NETWORK.json` to an empty folder.
 
     Args:
         share: The empty shared folder.
-        archive: The steward's archive, which receives a copy of each document.
+        archive: The steward's archive, which receives a copy of each document, if there is one.
         cluster: The name of the first cluster.
         signed_root: The encoded and signed first root.
         signer: The steward's key.
         now_ms: The time of signing.
         members: The members of the first roster.
+        **roster_fields: Its other fields.
     """
     root = verify.verify_first_root(signed_root)
     assert isinstance(root.body, Root)
@@ -309,13 +312,14 @@ def initialize_share(
     roster = Roster(network=root.hash, cluster=cluster, version=1, at=now_ms, members=members)
     bodies = (
         Charter(network=root.hash, version=1, at=now_ms),
-        attach_first_key(roster, trust, signer),
+        attach_first_key(replace(roster, **roster_fields), trust, signer),
     )
     signed_documents = [signed_root] + [
         verify.sign_document(body, root.hash, signer) for body in bodies
     ]
     for data in signed_documents:
         document = verify.verify_document(data, trust)
-        archive.store(document)
+        if archive is not None:
+            archive.store(document)
         steward_documents.publish_document(share, document)
     share.write(layout.MARKER, build_marker(cluster, signed_root))

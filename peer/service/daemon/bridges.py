@@ -6,6 +6,7 @@ forwards in both directions. Trouble in a linked cluster's folder never stops th
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from peer.home import lock
@@ -16,16 +17,17 @@ from peer.home.storage.join_files import is_joining
 from peer.service.daemon.agents import is_tick_requested
 from peer.service.daemon.alerts import AlertScanner
 from peer.service.daemon.watcher import FolderScanner
-from peer.service.tick.hosted_bridges import open_bridge
+from peer.service.tick.hosted_bridges import open_bridge, update_links
 from peer.service.tick.runner import run_monitored_tick
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import list_bridge_folders
+from peer.trust.governance.home_peers import list_bridge_folders, list_link_folder_peers
 from soma_protocol.errors import SomaError
 from soma_registry.batch import get_batching
 
 POLL_INTERVAL_MS = 2_000
 RETRY_MS = 15_000  # After an error, such as an unplugged drive.
 MAX_SYNC_MS = 60_000
+LINK_UPDATE_INTERVAL_MS = 10_000  # How soon a partner's acceptance or removal is noticed.
 
 
 class _BridgeEnd:
@@ -65,6 +67,7 @@ class HostedBridges:
         self._ends: dict[str, _BridgeEnd] = {}  # By identity directory.
         self._retry_at_ms: dict[str, int] = {}
         self._next_poll_ms = 0
+        self._next_update_ms = 0
 
     def has_news_for_host(self) -> bool:
         """Return whether the daemon's own peer is a bridge, and its cluster has published."""
@@ -84,6 +87,10 @@ class HostedBridges:
         started_ms = clock.monotonic_ms()
         if started_ms < self._next_poll_ms:
             return
+        if started_ms >= self._next_update_ms and list_link_folder_peers(self._host):
+            with suppress(SomaError):  # The host's own tick reports an outage.
+                update_links(self._host)
+            self._next_update_ms = clock.monotonic_ms() + LINK_UPDATE_INTERVAL_MS
         folders = [
             folder
             for folder in list_bridge_folders(self._host, include_remote=True)

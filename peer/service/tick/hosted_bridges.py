@@ -9,7 +9,9 @@ from peer.home import lock
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import read_identity
 from peer.home.tick_report import TickReport
+from peer.knowledge.gossip.link_lifecycle import update_link_folders
 from peer.service.scheduling.demand import update_service_demand
+from peer.service.tick.receiving import fetch_presence
 from peer.service.tick.runner import announce_next_tick, run_monitored_tick
 from peer.trust.governance.home_peers import list_bridge_folders
 from soma_protocol.errors import HumanNeededError, ShareError, SomaError
@@ -24,6 +26,18 @@ def open_bridge(host: LocalPeer, folder: str) -> LocalPeer:
     return bridge
 
 
+def update_links(host: LocalPeer) -> list[str]:
+    """Complete or end the links that go through link folders, and return any problems."""
+    try:
+        if update_link_folders(host):
+            fetch_presence(host)  # The host shows at once that a bridge has left.
+    except ShareError:
+        raise
+    except SomaError as error:
+        return [f"cannot update a link: {error}"]
+    return []
+
+
 def tick_bridges(host: LocalPeer, report: TickReport) -> None:
     """Tick a peer's bridges in its own cluster, each of which ticks its other identity.
 
@@ -34,6 +48,7 @@ def tick_bridges(host: LocalPeer, report: TickReport) -> None:
     Raises:
         ShareError: The host's shared folder cannot be used.
     """
+    report.problems += update_links(host)
     for folder in list_bridge_folders(host):
         if lock.is_held(folder, lock.DAEMON_LOCK):
             continue

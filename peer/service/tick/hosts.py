@@ -8,6 +8,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.tick_report import TickReport
 from peer.service.tick.runner import announce_next_tick, run_monitored_tick
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import list_link_folder_peers
 from soma_protocol.errors import ShareUnavailableError
 
 
@@ -28,7 +29,8 @@ def tick_peer(peer: LocalPeer) -> TickReport:
                 tick_agents(peer, report)
         else:
             report = run_monitored_tick(peer)
-        if (roster := get_authorization(peer).roster) and roster.linked:
+        roster = get_authorization(peer).roster
+        if roster and (roster.linked or list_link_folder_peers(peer)):
             from peer.service.tick.hosted_bridges import tick_bridges
 
             tick_bridges(peer, report)

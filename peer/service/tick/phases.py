@@ -198,6 +198,8 @@ def _follow_relocation(peer: LocalPeer) -> bool:
     roster = get_authorization(peer).roster
     if roster is None or roster.share in (None, peer.identity.announced_share):
         return False
+    if peer.identity.partner:  # The creator of a link folder must not redirect the other side.
+        return False
     from peer.membership.relocate import follow_relocation
 
     return follow_relocation(peer)

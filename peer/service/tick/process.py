@@ -263,6 +263,8 @@ def _process_relay(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
             handler = get_handlers(peer).get(item.head.kind)
             if item.head.kind == Question.kind and is_from_below(peer, item.head.author):
                 handler = store_knowledge  # Its bridge searches once, for all members.
+            elif peer.identity.partner:
+                handler = store_knowledge  # The bridge only carries a link folder's items.
             view = HomeView(peer, received)
             item_effects = (
                 [] if handler is None else convert_answers_to_broadcasts(handler(received, view))

@@ -20,7 +20,7 @@ _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly m
 def is_follow_up_due(peer: LocalPeer) -> bool:
     """Return whether there is a recent question for which a step may have become possible."""
     first_day = peer.home.state.age_days - limits.question_open_days
-    if not statistics.has_question_since(peer.home.db, first_day):
+    if peer.identity.partner or not statistics.has_question_since(peer.home.db, first_day):
         return False
     inputs, at_ms, wait_ms = (peer.home.state.get(state_keys.QUESTION_FOLLOW_UP) or "- 0 0").split()
     is_waiting = 0 <= peer.clock.wall_ms() - int(at_ms) < int(wait_ms)

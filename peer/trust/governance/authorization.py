@@ -568,3 +568,22 @@ def _head_sort_key(stored: StoredDocument, halts: dict[str, Order]) -> tuple[int
         signed_ms = parse_stored_body(Order, stored.data).at
         return (1 if stored.hash in halts else 3, -signed_ms, stored.hash)
     return (0 if stored.type in (ROOT, CHARTER, ROSTER) else 2, 0, stored.hash)
+
+
+def list_ended_links(home: Home, roster: Roster | None) -> set[str]:
+    """Return the linked clusters whose bridges have all left, which is how the other side ends it.
+
+    The roster keeps such a link until a steward removes it.
+    """
+    if roster is None or not roster.linked:
+        return set()
+    left = {name for name, row in home.neighbours.all().items() if row.lifecycle == "left"}
+    if not left:
+        return set()
+    ended, served = set[str](), set[str]()
+    for member in roster.members:
+        if member.active:
+            (ended if member.name in left else served).update(member.roles)
+    return {
+        link.cluster for link in roster.linked if LINK_ROLE_PREFIX + link.cluster in ended - served
+    }

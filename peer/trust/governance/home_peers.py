@@ -25,6 +25,8 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.governance.trust import Trust
 
+LINK_FOLDER_PREFIX = "link-"  # Starts the name of a link folder, and of the cluster in it.
+
 
 @contextmanager
 def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
@@ -73,8 +75,11 @@ def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> lis
     """
     authorization = get_authorization(host)
     roster = authorization.roster
-    if host.folder is None or roster is None or not roster.linked:
+    if host.folder is None or roster is None:
         return []
+    in_link_folders = [folder for folder, _ in list_link_folder_peers(host) if include_remote]
+    if not roster.linked:
+        return in_link_folders
     member = authorization.member
     is_bridge = bool(authorization.linked_clusters)
     is_user = member is not None and not (member.host or host.identity.for_link or is_bridge)
@@ -86,6 +91,28 @@ def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> lis
         folder
         for folder, identity in list_identities(get_home_root(host.folder), "peers", errors=[])
         if identity.for_link and identity.cluster in clusters and folder != host.folder
+    ] + in_link_folders
+
+
+def is_bridge_name(name: str, cluster: str) -> bool:
+    """Return whether a member has one of the names that a bridge from `cluster` is given."""
+    label = cluster.partition(".")[0]
+    return name == label or name.rstrip("0123456789") == f"{label}-link"
+
+
+def list_link_folder_peers(host: LocalPeer) -> list[tuple[str, Identity]]:
+    """Return the home's identities in the link folders of a user's cluster, with directories."""
+    if host.folder is None or host.identity.for_link:
+        return []
+    parent = os.path.dirname(host.folder)
+    # An idle tick comes here, so a home without such a directory reads no identity.
+    if not any(f".{LINK_FOLDER_PREFIX}" in entry for entry in os.listdir(parent)):
+        return []
+    return [
+        (folder, identity)
+        for folder, identity in list_identities(get_home_root(host.folder), "peers", errors=[])
+        if identity.bridge.partition("@")[2] == host.identity.cluster
+        and not find_host_folder(host.folder)
     ]
 
 

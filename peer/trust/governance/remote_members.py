@@ -23,7 +23,7 @@ from peer.home.effective_documents import (
     load_signed_roster,
 )
 from peer.home.storage import state_keys
-from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.authorization import get_authorization, list_ended_links
 from soma_protocol import canonical, limits
 from soma_protocol.cache import memoized
 from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
@@ -50,7 +50,7 @@ MAX_REMOTE_CLUSTERS = 1_000
 _PROOF_DIGEST_BYTES = 20
 
 
-def list_open_links(roster: Roster | None) -> frozenset[str]:
+def list_open_links(home: Home, roster: Roster | None) -> frozenset[str]:
     """Return the directly linked clusters whose insights may enter turns on reputation alone.
 
     Such a cluster has a pinned root and an active bridge, and needs no endorsements (LINK-32).
@@ -62,7 +62,7 @@ def list_open_links(roster: Roster | None) -> frozenset[str]:
         link.cluster
         for link in roster.linked
         if LINK_ROLE_PREFIX + link.cluster in roles and not link.requires_endorsement
-    )
+    ).difference(list_ended_links(home, roster))
 
 
 def get_remote_member(peer: LocalPeer, address: str) -> Member | None:
@@ -345,15 +345,18 @@ def publish_remote_rosters(
         ShareError: A roster could not be written.
     """
     state = peer.home.state
-    source = remote.identity.cluster
+    source = remote.identity.reached_cluster
     if not peer.share.can_write(layout.roster_chain_path(peer.name, source)):
         return
     clusters = _select_indirect_clusters(peer, remote, direct_clusters, needed)
-    documents = _collect_chain_documents(remote)
+    # A link folder's own roster proves nothing, so the partner's chains are passed on unchanged.
+    documents = [] if remote.identity.partner else _collect_chain_documents(remote)
     admissions = _collect_admissions(remote)
     prefix = content_digest(b"".join((*documents, *admissions, peer.share_stamp.encode())))
     remote_state = remote.home.state
-    inputs = (remote_state.epoch, str(remote_state.get(state_keys.ROSTER_UPDATES)), *clusters)
+    updates = remote_state.get(state_keys.ROSTER_UPDATES)
+    has_source = remote_state.has(state_keys.REMOTE_ROSTER[source])
+    inputs = (remote_state.epoch, f"{updates} {has_source}", *clusters)
     stamp = content_digest(prefix + " ".join(inputs).encode()).hex()
     if stamp == state.get(state_keys.PUBLISHED_ROSTERS_STAMP[source]):
         return
@@ -382,7 +385,7 @@ def _select_indirect_clusters(
 ) -> list[str]:
     """Return the sorted clusters behind a link for `publish_remote_rosters`."""
     state = peer.home.state
-    source = remote.identity.cluster
+    source = remote.identity.reached_cluster
     clusters = {*remote.home.state.list_suffixes(state_keys.REMOTE_ROSTER)}
     if is_below(peer.identity.cluster, source):
         clusters &= {*needed, *state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE)}
@@ -392,7 +395,7 @@ def _select_indirect_clusters(
             link, cluster = route.split(">")
             if link in other_links:
                 clusters.discard(cluster)
-    return sorted(clusters - {*direct_clusters, peer.identity.cluster})
+    return sorted(clusters - {*direct_clusters, peer.identity.reached_cluster})
 
 
 def _write_chain(
@@ -407,10 +410,16 @@ def _write_chain(
     from soma_protocol.governance.remote_roster import build_roster_chain
 
     proofs = canonical.decode(onward_chain)["clusters"]
-    if all(proof["cluster"] != peer.identity.cluster for proof in proofs):
+    if any(proof["cluster"] == peer.identity.reached_cluster for proof in proofs):
+        return
+    if documents:
         data = build_roster_chain(source, documents, onward_chain, admissions)
-        if len(data) <= limits.roster_chain_bytes_max:
-            peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
+    elif proofs and proofs[0]["cluster"] == source:
+        data = onward_chain
+    else:
+        return
+    if len(data) <= limits.roster_chain_bytes_max:
+        peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
 
 
 def _collect_admissions(peer: LocalPeer) -> list[bytes]:

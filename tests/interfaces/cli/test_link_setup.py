@@ -52,7 +52,7 @@ def list_facts(machine: Machine) -> set[tuple[str, bool]]:
 def get_open_links(machine: Machine, name: str) -> set[str]:
     """Return the links whose insights a peer's agents get on reputation."""
     with machine.open(name) as peer:
-        return set(list_open_links(get_authorization(peer).roster))
+        return set(list_open_links(peer.home, get_authorization(peer).roster))
 
 
 @pytest.mark.integration

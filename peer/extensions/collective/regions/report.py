@@ -27,7 +27,7 @@ from soma_protocol.records import record, replace
 # A resume stays listed for this long, and for as long as a cluster still reports the halt.
 RESUME_LISTED_MS = DAY_MS
 
-SummaryState = Literal["local", "current", "stale", "missing", "unverified"]
+SummaryState = Literal["local", "current", "stale", "missing", "unverified", "private"]
 Health = Literal["ok", "degraded", "critical", "halted", "unknown"]
 Confirmation = Literal["confirmed", "partial", "unconfirmed", "independent"]
 _CACHE_ENTRIES = 4_096  # The routes to many clusters share the rosters of their first hops.
@@ -146,6 +146,8 @@ def build_cluster_report(peer: LocalPeer) -> ClusterReport:
         elif name in directory.copies or name in rejections:
             state = "unverified"
             fields["problem"] = rejections.get(name, "its signer can no longer be verified")
+        elif _is_independent(peer, directory, (*routes[name], name)[0]):
+            state = "private"  # Another owner need not send one, and does not over a link folder.
         else:
             state = "missing"
         if name in summaries:

@@ -56,6 +56,8 @@ def exchange_summaries(peer: LocalPeer, *, publish: bool = True) -> list[str]:
         peer: One of the bridge's identities.
         publish: False if its linked identities are about to tick and may bring newer summaries.
     """
+    if peer.identity.partner:  # Health and spending do not cross a link folder.
+        return []
     problems = []
     try:
         if publish:

@@ -18,13 +18,19 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.links import EXPORT_OPTION, describe_exports, offer_export
+from peer.interfaces.cli.links import (
+    EXPORT_OPTION,
+    describe_exports,
+    describe_link_folder,
+    offer_export,
+)
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.signing import open_documents, open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.network import is_local_share
 from peer.interfaces.parameters import parse_name
 from peer.knowledge.gossip.bridges import choose_bridge_name
+from peer.knowledge.gossip.link_folder import invite_partner
 from peer.membership.stewards.admission import make_link_role
 from peer.membership.stewards.describe import WarningLine
 from peer.membership.stewards.move_network import move_network
@@ -72,7 +78,7 @@ class IssuedTicket(NamedTuple):
         "peer member invite server --mine",
         "peer member invite lee --squad dev",
         "peer member invite guest --for 2h",
-        "peer member invite plant --link",
+        "peer member invite plant --link --via ~/drive/between",
     ],
 )
 @click.argument("name")
@@ -80,6 +86,7 @@ class IssuedTicket(NamedTuple):
 @click.option("--mine", is_flag=True, help="NAME is your own machine: trust it")
 @click.option("--squad", metavar="SQUAD", help="Add NAME and yourself to this squad")
 @click.option("--link", is_flag=True, help="NAME is another cluster: link it with yours")
+@click.option("--via", metavar="DIR_OR_URL", help="With --link: a new folder that both sides reach")
 @click.option(
     "--require-endorsement", is_flag=True, help="With --link: agents get only endorsed insights"
 )
@@ -99,6 +106,7 @@ def command(
     mine: bool,
     squad: str | None,
     link: bool,
+    via: str | None,
     require_endorsement: bool,
     export: bool | None,
     move_to: str | None,
@@ -116,6 +124,9 @@ def command(
     whose messages reach only your inbox. With neither option, a terminal asks. Every member can
     read the cluster's shared insights.
 
+    To link with another owner, give --link and --via. That folder holds only what crosses. Without
+    --via, the other side's bridge becomes a member, and can read all your insights.
+
     With --link, an agent's texts cross only if it exported when it wrote them. A terminal asks
     whether the agents on this machine should export from now on, and a script gives --export.
 
@@ -124,8 +135,13 @@ def command(
     """
     if sum(map(bool, (mine, squad, link))) > 1:
         raise UsageError("--mine, --squad and --link cannot be combined; keep one")
-    if (require_endorsement or export is not None) and not link:
-        raise UsageError("--require-endorsement and --export apply only to a link; add --link")
+    if (require_endorsement or export is not None or via is not None) and not link:
+        raise UsageError("--via, --require-endorsement and --export are for a link; add --link")
+    if via is not None:
+        if move_to or admitter or not via:
+            raise UsageError("--via needs a folder, and neither --move-to nor --admitted-by")
+        _invite_via(invocation, name, via, time, require_endorsement, export, passphrase_file)
+        return
     cluster = name if link else ""
     own_cluster = invocation.steward()[1].cluster  # Fail before asking a question.
     if link:
@@ -160,12 +176,51 @@ def command(
     print_ticket(invocation, issued, line, value | {"mine": mine, "squad": squad}, notes)
 
 
+def _invite_via(
+    invocation: Invocation,
+    partner: str,
+    via: str,
+    time: str | None,
+    requires_endorsement: bool,
+    export: bool | None,
+    passphrase_file: str | None,
+) -> None:
+    """Create a link folder, and print the command with which the other cluster accepts."""
+    steward = invocation.steward()[1]
+    make_link_role(partner, steward.cluster)
+    lifetime_ms = parse_duration_ms(time or "1d", "--for")
+    location = parse_shared_folder(via)
+    side = Invocation(home=invocation.home, network=steward.share, name=None, json=invocation.json)
+    host = side.open_context()
+    signing = open_signing(invocation, passphrase_file)
+    signing.show = lambda lines: None  # The roster changes only by the ticket of the own bridge.
+    code = invite_partner(
+        host, signing, partner, location, lifetime_ms, requires_endorsement=requires_endorsement
+    )
+    expect_joiners(invocation.home, steward, host.name)
+    issued = IssuedTicket(code, steward, host.name, None, [])
+    line = f"peer network link add {quote_argument(location)} --code {code}"
+    offer_export(invocation, steward.cluster, partner, export)
+    notes = [
+        f"Run this on a machine of {partner}, with its own path to that folder.",
+        f"It works once, until {issued.until}. Keep it private.",
+        "Leave this machine on: it completes the link, and runs your bridge.",
+        *describe_link_folder(partner),
+        *describe_exports(invocation.home, steward.cluster),
+    ]
+    print_ticket(invocation, issued, line, {"command": line, "via": location}, notes)
+
+
 def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> Iterator[str]:
     """Yield what an invited peer will be able to do and read."""
     name = issued.code.name
     if cluster:
-        yield "That machine will carry insights and messages between the two clusters."
-    elif issued.coordinator is None:
+        yield "That machine will be a member with your cluster key. It can read ALL your"
+        yield "insights, also those with the topic `local` and those that are not exported."
+        yield f"If it is not yours, do not send this. Run `peer member revoke {name}`,"
+        yield "and invite again with --via DIR, a new folder that holds only what crosses."
+        return
+    if issued.coordinator is None:
         yield f"{name} will be a guest: it can write to you, but only reply to your agents."
     else:
         group_name = f"in the squad {squad} with you" if squad else "one of your machines"

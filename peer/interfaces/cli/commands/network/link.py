@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-import sys
+import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 
 import click
 
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.local_peer import open_peer
 from peer.home.marks import SCHEDULED, has_mark, is_served
+from peer.home.storage.paths import Identity
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invitation_code import read_code
@@ -18,6 +20,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.links import (
     EXPORT_OPTION,
     LATER_AGENTS_NOTE,
+    describe_link_folder,
     format_links,
     format_unused_bridges,
     list_links_with_agents,
@@ -27,32 +30,31 @@ from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.scheduling import schedule_new_peer
 from peer.interfaces.cli.signing import (
     open_key_ring,
-    open_signing,
     open_signing_with_ring,
     passphrase_option,
 )
 from peer.interfaces.formatting import output
+from peer.knowledge.gossip import link_lifecycle
 from peer.knowledge.gossip.bridges import OpenSteward, create_link
+from peer.knowledge.gossip.link_folder import accept_invitation, find_link_folder
 from peer.knowledge.gossip.status import (
     list_unused_bridges,
 )
-from peer.membership.stewards.admission import link_cluster, list_foreign_guests, unlink_cluster
-from peer.membership.stewards.delegation import resolve_keys, revoke_keys
+from peer.membership.stewards.admission import link_cluster
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from peer.membership.stewards.steward_keys import StewardKeys
-from peer.platform.terminal import is_terminal
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.install import is_synced_in_background
 from peer.service.scheduling.service import should_service_run
 from soma_protocol.errors import NotFoundError, UsageError, WrongShareError
 
 
-@group.group("link", examples=["peer network link add /mnt/plant/peers --code CODE"])
+@group.group("link", examples=["peer network link add /mnt/between --code CODE"])
 def command(invocation: Invocation) -> None:
     """Link two clusters, so that they exchange knowledge and messages.
 
-    A link is a bridge: a peer on one machine that is a member of both clusters. `peer network show`
-    lists your links.
+    Two owners link through a folder that holds only what crosses, and each runs a bridge to it.
+    One owner's clusters can share one bridge. `peer network show` lists your links.
     """
 
 
@@ -60,7 +62,7 @@ def command(invocation: Invocation) -> None:
     "add",
     short_help="Link your cluster with another one, or change a link.",
     examples=[
-        "peer network link add /mnt/plant/peers --code CODE",
+        "peer network link add /mnt/between --code CODE",
         "peer network link add plant --require-endorsement",
     ],
 )
@@ -85,9 +87,10 @@ def add_link(
     export: bool | None,
     passphrase_file: str | None,
 ) -> None:
-    """Link your cluster with the one in DIR, which may be a URL.
+    """Link your cluster with another one through DIR, which may be a URL.
 
-    This creates a bridge on this machine. It needs a code from each of the two clusters whose
+    DIR is the folder from `peer member invite --link --via`, or the other cluster's own. This
+    creates a bridge on this machine. It needs a code from each of the two clusters whose
     steward's key is not on this machine. Your earlier insights cross the link too, unless they
     belong to a repository or a squad or have the topic `local`.
 
@@ -118,16 +121,23 @@ def add_link(
         _print_link(invocation, {local.cluster, target})
         return
     share = parse_shared_folder(target)
-    stewards = {
-        local.share: steward,
-        share: _find_steward(invocation, share, passphrase_file, rings),
-    }
-    remote, warnings = create_link(host, share, [*map(read_code, codes)], stewards, endorsement)
+    texts = [*map(read_code, codes)]
+    notes: list[str] = []
+    warnings: list[str] = []
+    if link_folder := find_link_folder(invocation.home, share, texts):
+        path, code = link_folder
+        own_code = next((text for text in texts if text != code), None)
+        remote = accept_invitation(host, path, code, steward, own_code, endorsement)
+        notes += describe_link_folder(remote)
+    else:
+        other_steward = _find_steward(invocation, share, passphrase_file, rings)
+        stewards = {local.share: steward, share: other_steward}
+        remote, warnings = create_link(host, share, texts, stewards, endorsement)
     print_git_notes(share)
     for warning in warnings:
         output.print_warning(warning)
     send_hint = f"to message a peer in that cluster: `peer send NAME@{remote} TEXT`"
-    notes = [LATER_AGENTS_NOTE, _schedule_bridge(invocation), send_hint]
+    notes += [LATER_AGENTS_NOTE, _schedule_bridge(invocation), send_hint]
     _offer_on_both_sides(invocation, local.cluster, remote, export)
     _print_link(invocation, {local.cluster, remote}, *notes)
 
@@ -149,17 +159,19 @@ def _find_steward(
         folder, _ = side.steward()
     except (NotFoundError, UsageError, WrongShareError):
         return None
+    return partial(_open_session, side, folder, passphrase_file, rings)
 
-    @contextmanager
-    def open_session() -> Iterator[SigningSession]:
-        parent = click.get_current_context()
-        # A session holds the signing lock until its context closes, and the other side may need it.
-        with click.Context(parent.command, parent=parent):
-            if folder not in rings:
-                rings[folder] = open_key_ring(side, passphrase_file)
-            yield open_signing_with_ring(side, rings[folder])
 
-    return open_session
+@contextmanager
+def _open_session(
+    side: Invocation, folder: str, passphrase_file: str | None, rings: dict[str, StewardKeys]
+) -> Iterator[SigningSession]:
+    parent = click.get_current_context()
+    # A session holds the signing lock until its context closes, and the other side may need it.
+    with click.Context(parent.command, parent=parent):
+        if folder not in rings:
+            rings[folder] = open_key_ring(side, passphrase_file)
+        yield open_signing_with_ring(side, rings[folder])
 
 
 def _schedule_bridge(invocation: Invocation) -> str:
@@ -189,40 +201,51 @@ def _print_link(invocation: Invocation, clusters: set[str], *notes: str) -> None
 @click.argument("cluster")
 @passphrase_option
 def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
-    """Remove the link with CLUSTER, as a steward.
+    """Remove the link with CLUSTER, as a steward of either side.
 
-    No bridge may forward between the two clusters afterwards. Insights that have arrived are kept,
-    but reach no agent. If a third cluster passes them on, they need a person's endorsement.
+    This revokes the bridge and replaces the cluster key. Insights that have arrived are kept, but
+    reach no agent. If a third cluster passes them on, they need a person's endorsement.
     """
-    signing = open_signing(invocation, passphrase_file)
-    names, _ = signing.retry_on_conflict(lambda: unlink_cluster(signing, cluster))
-    local_cluster = signing.identity.cluster
-    if not names:
-        raise NotFoundError(
-            f"{local_cluster} has no link with {cluster}; run `peer network show` to list its links"
-        )
-    revoked = [
-        name for name in list_foreign_guests(signing, names) if _offer_revocation(signing, name)
-    ]
-    roster = load_admitted_roster(signing)
-    value = {"cluster": cluster, "bridges": names}
-    summary = f"forwarding between {cluster} and {local_cluster} is no longer allowed"
+    folder, local = invocation.steward()
+    rings = {folder: open_key_ring(invocation, passphrase_file)}
+    far_ends = link_lifecycle.list_far_ends(invocation.home, local.cluster, cluster)
+    with _open_session(invocation, folder, passphrase_file, rings) as signing:
+        removal = link_lifecycle.remove_link(signing, cluster)
+        roster = load_admitted_roster(signing)
     hints = [
-        f"{name} keeps the cluster key until you run: peer member revoke {name}@{local_cluster}"
-        for name in names
-        if name not in revoked and roster.get_member(name)
+        f"{name} is revoked" + ", and the cluster key is replaced" * bool(roster.cluster_key)
+        if name in removal.revoked
+        else f"{name} stays a member until you run: peer member revoke {name}@{local.cluster}"
+        for name in removal.bridges
+        if roster.get_member(name)
     ]
-    hints += [f"{name} is revoked; also remove its access to the shared folder" for name in revoked]
+    for far_folder, far_end in far_ends:
+        if steward := _find_steward(invocation, far_end.share, passphrase_file, rings):
+            with steward() as signing:
+                link_lifecycle.remove_link(signing, local.cluster)
+        if os.path.exists(far_folder):
+            hints += _retire_far_end(far_folder, far_end)
+    if not (removal.bridges or far_ends):
+        raise NotFoundError(
+            f"{local.cluster} has no link with {cluster}; run `peer network show` to list its links"
+        )
+    if removal.revoked and not far_ends:
+        hints.append(f"if {cluster} has access to your shared folder, remove that too")
+    value = {"cluster": cluster, "bridges": removal.bridges, "revoked": removal.revoked}
+    summary = f"forwarding between {cluster} and {local.cluster} is no longer allowed"
     hints += format_unused_bridges(list_unused_bridges(invocation.home))
     output.print_committed(invocation, value, lambda: [summary, *hints])
 
 
-def _offer_revocation(signing: SigningSession, name: str) -> bool:
-    """Revoke a former bridge if the user agrees. Only the user knows whose machine it is."""
-    question = f"{name} can still read this cluster's knowledge. Revoke its key for good?"
-    if not (is_terminal(sys.stdin) and click.confirm(question, default=None, err=True)):
-        return False
-    address = f"{name}@{signing.identity.cluster}"
-    keys, scope = resolve_keys(signing, signing.load_catalog(), address)
-    revoke_keys(signing, keys, scope, "its link was removed")
-    return True
+def _retire_far_end(folder: str, identity: Identity) -> Iterator[str]:
+    """Remove the other identity of a former bridge, and yield what the other side will learn."""
+    cluster = identity.reached_cluster
+    is_announced = link_lifecycle.retire_identity(folder, must_announce=bool(identity.partner))
+    if not identity.partner:
+        yield f"this machine has deleted {identity.address}, with its key and its copies"
+    if is_announced:
+        yield f"{cluster} learns of the removal at its next tick"
+    elif identity.partner:
+        yield f"{cluster} is told once this folder is available: {identity.share}"
+    else:
+        yield f"{cluster} could not be told; ask its steward to remove the link too"
