@@ -3,26 +3,40 @@
 Insights are one or two docstring sentences and queries are fragments of 5 to 12 words, so word
 frequencies are realistic. The vectors are random, because embedding would take an hour and the
 search time does not depend on their values.
+
+If NQG names the git directory of github.com/xinyadu/nqg, briefings are also compared with and
+without the embedding model, on SQuAD 1.1's sentences and the questions that people wrote about
+them. `MIN_SIMILARITY` was chosen on the part `dev`, and this uses the part `test`.
 """
 
 from __future__ import annotations
 
 import os
 import random
+import statistics
+import subprocess
 import tempfile
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from itertools import islice
+from pathlib import Path
 from unittest.mock import patch
 
 from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
+from peer.agents.briefing.insights import select_insights
+from peer.agents.briefing.memories import add_memories
 from peer.bus.mail.send import send_items
 from peer.extensions.search import embedding
 from peer.extensions.search.embedding import load_embedder
+from peer.extensions.search.embedding.full_index import build_full_index, index_past
 from peer.extensions.search.embedding.search import ModelSearch
 from peer.extensions.search.embedding.semantic import SemanticIndex
 from peer.extensions.search.vectors import NodeVector, VectorStore
+from peer.home.config.settings import build_settings
+from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, create_home, open_home
 from peer.knowledge.insights.recall import (
     KnowledgeSearch,
@@ -31,10 +45,12 @@ from peer.knowledge.insights.recall import (
     ignore_progress,
 )
 from peer.knowledge.storage.index import KnowledgeIndex
+from peer.knowledge.storage.tokenizer import stem_words
 from peer.service.tick.phases import run_tick
-from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
+from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, Note, build_item
 from soma_protocol.page import ALL
 from soma_protocol.words import split_query
+from tests.support.turns import OWNER, Team
 
 ROUNDS = 60
 STORED_INSIGHTS = 100_000
@@ -62,15 +78,112 @@ NOW = 1_790_000_000_000
 FTS = "plain FTS5 query, ids only"
 FULL_TEXT = "ours, full-text"
 HYBRID = "ours, hybrid"
+KNOWN_SENTENCES = 1_000
+QUESTIONS = 300  # Of each kind, at most.
+Need = tuple[str, str]  # A question, and the sentence that answers it.
 
 
 def run(rounds: int) -> None:
     """Print the search, ingestion and opening benchmarks, fastest first."""
+    compare_briefings()
     with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=find_tmpfs()) as folder:
         _compare_searches(os.path.join(folder, "known.db"), rounds)
     _compare_ingestion(min(rounds, 5))
     with tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=find_tmpfs()) as folder:
         _compare_opening(os.path.join(folder, "many.db"), min(rounds, 20))
+
+
+def compare_briefings() -> None:
+    """Print the share of needs that briefings meet, with and without the embedding model."""
+    if "NQG" not in os.environ or embedding.list_missing_requirements():
+        print("  briefings skipped; they require NQG and the embedding model")
+        return
+    sentences, groups = _select_needs(_load_squad())
+    with (
+        tempfile.TemporaryDirectory(prefix="soma-benchmark-", dir=find_tmpfs()) as folder,
+        closing(Team(Path(folder), clerk=lambda turn: None)) as team,
+    ):
+        agent = team["clerk"]
+        team.api().send("clerk", "Hello.")
+        team.run()
+        briefing = team.briefings["clerk"][-1]
+        for start in range(0, len(sentences), PAGE_SIZE):
+            texts = sentences[start : start + PAGE_SIZE]
+            send_items(agent, [ALL], [Insight(text=text) for text in texts])
+            send_items(agent, [OWNER], [Note(text=text) for text in texts])
+        build_full_index(agent.home, None, ignore_progress)
+        index_past(agent, ignore_progress)
+        sources: dict[str, Callable[[str], list[str]]] = {
+            "insights": lambda text: [row.text for row in select_insights(agent, [text])[0]],
+            "past": lambda text: [
+                row.text for row in add_memories(agent, briefing, [text]).memories
+            ],
+        }
+        print(f"\nBriefings from {len(sentences):,} sentences: by words / also by meaning")
+        print(f"  {'':32}{'need met':>16}{'wordless text':>16}{'texts':>14}{'median ms':>14}")
+        for source, brief in sources.items():
+            for name, needs in groups.items():
+                runs = [_rate_briefings(agent, inject, brief, needs) for inject in ("words", "yes")]
+                formats = ("{:.1%} / {:.1%}",) * 2 + ("{:.1f} / {:.1f}", "{:.0f} / {:.0f}")
+                cells = [form.format(*pair) for form, *pair in zip(formats, *runs, strict=True)]
+                title = f"{source}, {len(needs)} {name}"
+                print(f"  {title:32}{cells[0]:>16}{cells[1]:>16}{cells[2]:>14}{cells[3]:>14}")
+
+
+def _load_squad() -> list[Need]:
+    """Return the questions and their sentences, in the order of their articles."""
+
+    def read_lines(side: str) -> list[str]:
+        name = f"HEAD:data/processed/{side}-test.txt"
+        command = ["git", "--git-dir", os.environ["NQG"], "show", name]
+        text = subprocess.check_output(command, encoding="utf-8")
+        for token, bracket in (("-lrb-", "("), ("-rrb-", ")"), ("-lsb-", "["), ("-rsb-", "]")):
+            text = text.replace(token, bracket)
+        return [" ".join(line.split()) for line in text.split("\n")]
+
+    needs = zip(read_lines("tgt"), read_lines("src"), strict=True)
+    return [need for need in needs if 40 < len(need[1]) < 400 and "".join(need).isprintable()]
+
+
+def _select_needs(needs: Sequence[Need]) -> tuple[list[str], dict[str, Sequence[Need]]]:
+    """Return the sentences to store, and the questions by kind."""
+    rng = random.Random(8)
+    known = rng.sample(needs[: len(needs) * 2 // 3], len(needs) * 2 // 3)
+    paraphrased = [need for need in known if not _share_word(*need)][:QUESTIONS]
+    ordinary = [need for need in known if _share_word(*need)]
+    sentences = [*dict.fromkeys(sentence for _, sentence in (*paraphrased, *ordinary))]
+    return sorted(sentences[:KNOWN_SENTENCES]), {
+        "no common word": paraphrased,
+        "ordinary": ordinary[:QUESTIONS],
+        "unrelated": rng.sample(needs[len(needs) * 3 // 4 :], QUESTIONS),
+    }
+
+
+def _share_word(question: str, text: str) -> bool:
+    question_words = split_query(question)
+    stems = stem_words([*question_words, *split_query(text)])
+    return not {*map(stems.get, question_words)}.isdisjoint(map(stems.get, split_query(text)))
+
+
+def _rate_briefings(
+    agent: LocalPeer, inject: str, brief: Callable[[str], list[str]], needs: Sequence[Need]
+) -> list[float]:
+    """Return the figures of some needs' briefings, given a value of `memory.inject`.
+
+    Returns:
+        The share that have the answer, the share that have another text without any word of the
+        question, the mean number of texts, and the median time in milliseconds.
+    """
+    agent.settings = build_settings({"memory.inject": inject})
+    rows = []
+    times_ms = []
+    for question, answer in needs:
+        start = time.perf_counter()
+        texts = brief(question)
+        times_ms.append((time.perf_counter() - start) * 1e3)
+        is_stray = any(text != answer and not _share_word(question, text) for text in texts)
+        rows.append((answer in texts, is_stray, len(texts)))
+    return [*map(statistics.fmean, zip(*rows, strict=True)), statistics.median(times_ms)]
 
 
 def _compare_searches(path: str, rounds: int) -> None:

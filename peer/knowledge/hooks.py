@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from peer.home.extension_points import list_hooks
+from peer.knowledge.settings import MEMORY
 
 if TYPE_CHECKING:
     from peer.home.caller import Caller
@@ -20,6 +21,9 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Insight
 
 MAX_DESCRIPTION_CHARS = 400  # The keywords of a piece of work come from the start of its text.
+# The cosine from which a text matches by meaning alone. In SQuAD's development set, fewer than one
+# in 1,000 unrelated pairs without a common word reach it. See `benchmarks.recall`.
+MIN_SIMILARITY = 0.4
 
 Progress = Callable[[int, int, str], None]
 
@@ -55,6 +59,7 @@ class PrivateRecord(NamedTuple):
         at: The time at which it was recorded, in Unix milliseconds.
         words: The query words that occur in it.
         is_part: Whether `text` is already an excerpt.
+        similarity: The cosine similarity to the query, if it matches by meaning.
     """
 
     id: str
@@ -66,6 +71,7 @@ class PrivateRecord(NamedTuple):
     at: int
     words: Sequence[str]
     is_part: bool = False
+    similarity: float | None = None
 
 
 class CallerContext(NamedTuple):
@@ -97,6 +103,22 @@ class SemanticSearch(Protocol):
             The cosine similarity by row id, or None if the search is unavailable, and the number of
             items that it has yet to index.
         """
+
+
+class Similarity(Protocol):
+    """A search by meaning for an agent's turn. Its work is limited, and a failure finds nothing.
+
+    A result has the cosine of every indexed text that reaches `MIN_SIMILARITY`, whether or not the
+    reader may see it.
+    """
+
+    def find_insights(
+        self, text: str, node_filter: NodeFilter, row_ids: Collection[int]
+    ) -> dict[int, float]:
+        """Return the cosines of the similar items and of those in `row_ids`, by row id."""
+
+    def find_passages(self, text: str) -> dict[int, float]:
+        """Return the cosines of the similar passages of the agent's past, by id."""
 
 
 class PathHistory(Protocol):
@@ -139,6 +161,10 @@ class KnowledgeHooks:
         """
         return {}
 
+    def open_similarity(self, peer: LocalPeer, folder: str) -> Similarity | None:
+        """Return the search by meaning for the turns of the agent in `folder`, if one is set up."""
+        return None
+
     def open_history(
         self, caller: Caller, open_peer: Callable[[], LocalPeer]
     ) -> PathHistory | None:
@@ -166,4 +192,13 @@ def open_semantic_search(peer: LocalPeer) -> SemanticSearch | None:
         hooks.open_semantic_search(peer.home, peer.folder, peer.identity)
         for hooks in list_hooks(KnowledgeHooks)
     )
+    return next(filter(None, searches), None)
+
+
+def open_similarity(agent: LocalPeer) -> Similarity | None:
+    """Return the search by meaning for an agent's turns, or None if they compare only words."""
+    # A simulated peer must not depend on the models of this machine.
+    if agent.folder is None or agent.settings[MEMORY].inject == "words":
+        return None
+    searches = (hooks.open_similarity(agent, agent.folder) for hooks in list_hooks(KnowledgeHooks))
     return next(filter(None, searches), None)

@@ -15,6 +15,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
+from peer.knowledge.hooks import open_similarity
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.candidates import MAX_SHOWN_CHARS
 from peer.knowledge.insights.ranking import normalise_text
@@ -77,7 +78,7 @@ class _InsightFinder:
 
     def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
-        self._search = InsightSearch(peer)
+        self._search = InsightSearch(peer, similarity=open_similarity(peer))
         self.beliefs = self._search.beliefs
         self.best_team_ids = set[str]()  # They get their bytes before any linked insight.
 

@@ -14,6 +14,7 @@ from peer.agents.memory.store import PassageFilter
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
+from peer.knowledge.hooks import open_similarity
 from soma_protocol.records import replace
 from soma_protocol.words import STOP_WORDS
 
@@ -38,10 +39,11 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
         omitted = omitted | {"unsearched_files": file_count}
     # Separate searches keep one message of a batch from taking all places.
     queries = [*subjects[: _MAX_QUERIES - 1], "\n".join(subjects[_MAX_QUERIES - 1 :])]
+    similarity = open_similarity(agent)
     rankings = [
-        iter_memories(agent, words, PassageFilter(), _MAX_RANKED_MATCHES)
-        for words in map(select_words, queries)
-        if not STOP_WORDS.issuperset(words)
+        iter_memories(agent, query, PassageFilter(), _MAX_RANKED_MATCHES, similarity)
+        for query in queries
+        if not STOP_WORDS.issuperset(select_words(query))
     ]
     candidates = (
         memory
@@ -60,7 +62,7 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
     shown = " ".join(" ".join(texts).split())
     rows: list[TurnMemory] = []
     free_bytes = MAX_MEMORY_BYTES
-    for id, passage, audience in best:
+    for id, passage, audience, _ in best:
         text = " ".join(passage.text.split())
         if len(text.encode()) > free_bytes or f" {text} " in f" {shown} ":
             continue

@@ -1,7 +1,7 @@
 """Build the input of a restricted turn, which answers a linked cluster (CAUSE-141).
 
-It starts from nothing and calls no extension, so a new part of other briefings never appears here.
-The asker may obtain all of it.
+It starts from nothing and takes no text from an extension, so a new part of other briefings never
+appears here. The asker may obtain all of it.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from peer.home.secrets import SecretDetector
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import format_timestamp, truncate
 from peer.home.untrusted import quote_untrusted
+from peer.knowledge.hooks import open_similarity
 from peer.knowledge.insights.search import rank_insights
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.errors import UsageError
@@ -95,7 +96,10 @@ def _select_insights(peer: LocalPeer, question: TurnMessage) -> list[TurnInsight
         own = [node for node in nodes if node.author == peer.address]
         return filter_visible(peer, [question.sender], own)
 
-    hits = rank_insights(peer, question.text, keep=keep_exported, limit=MAX_INSIGHTS)
+    similarity = open_similarity(peer)
+    hits = rank_insights(
+        peer, question.text, keep=keep_exported, limit=MAX_INSIGHTS, similarity=similarity
+    )
     return [
         TurnInsight(
             id=hit.node.id,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice, zip_longest
 from os.path import realpath
 from pathlib import PurePath
 from typing import NamedTuple
@@ -22,7 +22,7 @@ from peer.home.caller import TURN_PROGRAM, get_agent_name, get_turn_path
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
-from peer.knowledge.hooks import PrivateRecord
+from peer.knowledge.hooks import PrivateRecord, Similarity, open_similarity
 from peer.knowledge.insights.private_search import TURN, RecordFilter
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.errors import HomeError
@@ -42,15 +42,17 @@ class Memory(NamedTuple):
     Attributes:
         id: The id of its message, the number of its turn, or the path of its file.
         audience: For a message, the result of `StoredMessage.recipient`.
+        similarity: The cosine similarity to the query, if it matches by meaning.
     """
 
     id: str
     passage: Passage
     audience: str = ""
+    similarity: float | None = None
 
 
 def search_memory(
-    peer: LocalPeer, text: str, wanted: RecordFilter, limit: int
+    peer: LocalPeer, text: str, wanted: RecordFilter, limit: int, *, hybrid: bool = True
 ) -> list[PrivateRecord]:
     """Return the best passages that a peer's caller may find.
 
@@ -62,19 +64,19 @@ def search_memory(
         text: The query, or "" for the newest passages.
         wanted: Further conditions.
         limit: The maximum number of results from each agent.
+        hybrid: Whether to compare meanings too, if the agent's briefings do.
     """
     is_user = not (peer.caller.is_agent or get_agent_name(peer.caller))
     if wanted.topic or not (is_user or _is_own_turn(peer)):
         return []
-    words = select_words(text)
     conditions = PassageFilter(wanted.kinds, wanted.author or "", wanted.since_ms or 0)
     if is_agent_home(peer.home):
         index_files(peer)
-        return _list_records(peer, words, conditions, limit)
+        return _list_records(peer, text, conditions, limit, hybrid)
     records = []
     for agent in iter_hosted_agents(peer) if TURN in wanted.kinds else ():
         with suppress(HomeError):  # `peer status` reports a damaged agent.
-            records += _list_records(agent, words, conditions._replace(kinds=[TURN]), limit)
+            records += _list_records(agent, text, conditions._replace(kinds=[TURN]), limit, hybrid)
     return sorted(records, key=lambda record: (-len(record.words), -record.at))
 
 
@@ -88,9 +90,12 @@ def _is_own_turn(peer: LocalPeer) -> bool:
 
 
 def _list_records(
-    agent: LocalPeer, words: Sequence[str], wanted: PassageFilter, limit: int
+    agent: LocalPeer, text: str, wanted: PassageFilter, limit: int, hybrid: bool
 ) -> list[PrivateRecord]:
     index_history(agent)
+    words = select_words(text)
+    similarity = open_similarity(agent) if hybrid else None
+    memories = iter_memories(agent, text, wanted, MAX_RANKED_MATCHES, similarity)
     return [
         PrivateRecord(
             id=id,
@@ -102,8 +107,9 @@ def _list_records(
             at=passage.at,
             words=agent.home[MemoryStore].list_matched_words(passage, words),
             is_part=bool(passage.is_part),
+            similarity=cosine,
         )
-        for id, passage, _ in islice(iter_memories(agent, words, wanted, MAX_RANKED_MATCHES), limit)
+        for id, passage, _, cosine in islice(memories, limit)
     ]
 
 
@@ -115,17 +121,33 @@ def select_words(text: str) -> list[str]:
 
 
 def iter_memories(
-    agent: LocalPeer, words: Sequence[str], wanted: PassageFilter, max_ranked: int
+    agent: LocalPeer,
+    text: str,
+    wanted: PassageFilter,
+    max_ranked: int,
+    similarity: Similarity | None,
 ) -> Iterator[Memory]:
-    """Yield the results of `MemoryStore.search` that may be recalled, each text once."""
+    """Yield the passages that match a text and may be recalled, each text once.
+
+    The best matches by words and by meaning take turns, because their scores are not comparable.
+    See `MemoryStore.search` for the limit `max_ranked`.
+    """
+    store = agent.home[MemoryStore]
+    words = select_words(text)
+    cosines = similarity.find_passages(text) if similarity and words else {}
     turn = agent.home[TurnStore].get_running_turn()
     authors = defaultdict[str, set[str]](set)  # Of the texts so far.
-    for passage in agent.home[MemoryStore].search(words, wanted, max_ranked):
-        earlier = authors[passage.text]
-        is_repeated = passage.author in earlier or (earlier and passage.author == agent.address)
-        if not is_repeated and (memory := _open_passage(agent, passage, turn)):
-            earlier.add(passage.author)
-            yield memory
+
+    def iter_new(passages: Iterable[Passage]) -> Iterator[Memory]:
+        for passage in passages:
+            earlier = authors[passage.text]
+            is_repeated = passage.author in earlier or (earlier and passage.author == agent.address)
+            if not is_repeated and (memory := _open_passage(agent, passage, turn)):
+                earlier.add(passage.author)
+                yield memory._replace(similarity=cosines.get(passage.id))
+
+    rankings = store.search(words, wanted, max_ranked), store.rank_similar(cosines, wanted)
+    return filter(None, chain.from_iterable(zip_longest(*map(iter_new, rankings))))
 
 
 def _open_passage(agent: LocalPeer, passage: Passage, turn: TurnRecord | None) -> Memory | None:

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import accumulate, combinations
 from typing import Literal
 
 from peer.agents.turns.causes import MESSAGE_KINDS
 from peer.home.storage.database import Store
+from peer.knowledge.hooks import MIN_SIMILARITY
 from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol.records import NamedTuple
 from soma_protocol.words import list_derived_words, list_word_marks
@@ -165,8 +166,7 @@ class MemoryStore(Store):
             wanted: Further conditions.
             max_ranked: If there are more matches, only those with the rarest words are ranked.
         """
-        condition = f"at >= ? AND ? IN ('', author) AND (? OR kind IN {_LISTED})"
-        values = (wanted.since_ms, wanted.author, not wanted.kinds, json.dumps(wanted.kinds))
+        condition, values = _build_condition(wanted)
         if not words:
             sql = f"SELECT id FROM memory_passage WHERE {condition} ORDER BY at DESC LIMIT ?"
             rows = self._db.read(sql, *values, max_ranked)
@@ -191,8 +191,21 @@ class MemoryStore(Store):
             )
         else:
             return
-        for start in range(0, len(rows), _BATCH):
-            ids = [row[0] for row in rows[start : start + _BATCH]]
+        yield from self._iter_passages([row[0] for row in rows])
+
+    def rank_similar(
+        self, cosines: Mapping[int, float], wanted: PassageFilter
+    ) -> Iterator[Passage]:
+        """Yield the passages whose weighted cosines, given by id, reach `MIN_SIMILARITY`."""
+        condition, values = _build_condition(wanted)
+        sql = f"SELECT id, weight, at FROM memory_passage WHERE id IN {_LISTED} AND {condition}"
+        rows = self._db.read(sql, json.dumps([*cosines]), *values) if cosines else []
+        ranked = sorted(((cosines[id] * weight, at, id) for id, weight, at in rows), reverse=True)
+        return self._iter_passages([id for value, _, id in ranked if value >= MIN_SIMILARITY])
+
+    def _iter_passages(self, ranked_ids: Sequence[int]) -> Iterator[Passage]:
+        for start in range(0, len(ranked_ids), _BATCH):
+            ids = ranked_ids[start : start + _BATCH]
             by_id = {each.id: each for each in self._select(f"id IN {_LISTED}", json.dumps(ids))}
             yield from filter(None, map(by_id.get, ids))
 
@@ -214,6 +227,11 @@ class MemoryStore(Store):
             value,
         )
         return [Passage(*row) for row in rows]
+
+
+def _build_condition(wanted: PassageFilter) -> tuple[str, tuple[object, ...]]:
+    condition = f"at >= ? AND ? IN ('', author) AND (? OR kind IN {_LISTED})"
+    return condition, (wanted.since_ms, wanted.author, not wanted.kinds, json.dumps(wanted.kinds))
 
 
 def _iter_schema() -> Iterator[str]:

@@ -10,10 +10,12 @@ import click
 
 from peer.extensions.search import embedding
 from peer.extensions.search.embedding.download import install_model
-from peer.extensions.search.embedding.full_index import build_full_index
+from peer.extensions.search.embedding.full_index import build_full_index, index_past
 from peer.extensions.search.embedding.postgres import open_shared_index
 from peer.extensions.search.indexing import enable_indexing
+from peer.home.agent_facts import is_agent_home
 from peer.home.config.settings import load_settings
+from peer.home.local_peer import open_peer
 from peer.home.storage import open_home_in
 from peer.home.text import format_count
 from peer.interfaces.cli.commands.knowledge import group
@@ -30,7 +32,8 @@ def index_knowledge(invocation: Invocation, download_only: bool) -> None:
     """Turn on semantic search: download the model and build the index.
 
     The embedding model (90 MB) comes from huggingface.co and needs the `embed` extra. All peers of
-    this home are indexed, and ticks index new insights from then on. No text leaves this machine.
+    this home are indexed, with the past of its agents, whose briefings then match by meaning too.
+    Ticks index new insights from then on. No text leaves this machine.
     With the setting `memory.postgres`, the cluster shares its embeddings through that database.
     """
     errors: list[HomeError] = []
@@ -45,6 +48,9 @@ def index_knowledge(invocation: Invocation, download_only: bool) -> None:
         with closing(open_home_in(folder)) as home, Progress() as progress:
             show = partial(_show_progress, progress, identity.name)
             counts = build_full_index(home, shared, show)
+            if is_agent_home(home):
+                passages = index_past(open_peer(folder, identity, home=home, defer_key=True), show)
+                counts = counts._replace(indexed=counts.indexed + passages)
         peers.append({"peer": identity.name, "shared": shared is not None, **counts._asdict()})
         new_items = format_count(counts.indexed, "new item", "new items")
         lines.append(f"{identity.name}: indexed {new_items}")

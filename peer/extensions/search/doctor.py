@@ -1,4 +1,4 @@
-"""Check the shared vector index for `peer doctor`."""
+"""Check the embedding model and the shared vector index for `peer doctor`."""
 
 from __future__ import annotations
 
@@ -6,14 +6,27 @@ import os
 from collections.abc import Iterable
 from contextlib import closing
 
+from peer.extensions.search import embedding
 from peer.extensions.search.embedding import INDEX_COMMAND
 from peer.extensions.search.embedding.postgres import SharedIndexError, open_shared_index
-from peer.extensions.search.indexing import get_marker_path
+from peer.extensions.search.indexing import get_marker_path, read_model_dir
 from peer.home.config.settings import load_settings
 from peer.home.findings import Findings, finding_ok, finding_warn
 from peer.home.storage.paths import Identity
 from peer.knowledge.settings import MEMORY
 from soma_protocol.errors import SomaError
+
+
+def check_model(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Run the embedding model, if `peer knowledge index` has set it up for these peers."""
+    for model_dir in filter(None, {read_model_dir(folder) for folder, _ in identities}):
+        try:
+            with embedding.wrap_model_errors():
+                embedding.load_model(model_dir).embed([embedding.MODEL])
+        except embedding.ModelError as error:
+            yield finding_warn("embedding model", str(error), "agents search by words meanwhile")
+        else:
+            yield finding_ok("embedding model", "works")
 
 
 def check_shared_indexes(identities: Iterable[tuple[str, Identity]]) -> Findings:

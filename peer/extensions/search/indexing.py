@@ -2,18 +2,19 @@
 
 `peer knowledge index` leaves a marker in the home, which applies to all its present and future
 peers. The marker holds the model's directory, because a scheduled tick lacks the environment
-variables that may have moved the cache. Without the marker, a tick never loads the model.
+variables that may have moved the cache. Without the marker, this job never loads the model.
 """
 
 from __future__ import annotations
 
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 
 from peer.extensions.search.state_keys import VECTOR_DELETION_FAILED_AT
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import get_home_root, read_private, write_private
 from peer.knowledge.settings import MEMORY
+from soma_protocol.errors import HomeError
 
 MARKER_FILE = "embedding-model"
 MAX_EMBEDDINGS_PER_TICK = 250  # About five seconds of work.
@@ -28,6 +29,15 @@ def get_marker_path(folder: str) -> str:
 def enable_indexing(folder: str, model_dir: str) -> None:
     """Make ticks embed new items, for all peers of the home that has the identity in `folder`."""
     write_private(get_marker_path(folder), os.fsencode(model_dir))
+
+
+def read_model_dir(folder: str) -> str | None:
+    """Return the model's directory from the marker, or None unless that is private and readable."""
+    marker = get_marker_path(folder)
+    if os.path.isfile(marker):
+        with suppress(HomeError):
+            return os.fsdecode(read_private(marker)) or None
+    return None
 
 
 def embed_new_items(peer: LocalPeer, problems: list[str]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from peer.extensions.search.indexing import read_model_dir
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.settings import MEMORY
 
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
     from peer.home.storage import Home
     from peer.home.storage.paths import Identity
-    from peer.knowledge.hooks import SemanticSearch
+    from peer.knowledge.hooks import SemanticSearch, Similarity
     from peer.knowledge.storage.index import NodeFilter
 
 
@@ -28,16 +29,26 @@ class SearchKnowledgeHooks(KnowledgeHooks):
         from peer.home.config.settings import load_settings
 
         url = load_settings(folder, os.environ)[MEMORY].postgres
-        return ModelSearch(home, open_shared_index(url, identity))
+        return ModelSearch(home, open_shared_index(url, identity), read_model_dir(folder))
 
     def compare_meanings(
         self, peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
     ) -> dict[int, float]:
         """Compare with the embedding model, unless `memory.inject` forbids that."""
-        # The model knows only English, and a simulation must not depend on its machine.
-        is_english = 2 * sum(map(str.isascii, text)) >= len(text)
-        if peer.folder is None or not is_english or peer.settings[MEMORY].inject != "yes":
+        # A simulation must not depend on its machine.
+        if peer.folder is None or peer.settings[MEMORY].inject != "yes":
             return {}
         from peer.extensions.search.embedding.search import compare_meanings
 
         return compare_meanings(peer, text, node_filter, row_ids)
+
+    def open_similarity(self, peer: LocalPeer, folder: str) -> Similarity | None:
+        """Return the search with the embedding model, if this machine has that."""
+        from peer.extensions.search import embedding
+
+        model_dir = read_model_dir(folder)
+        if model_dir is None and embedding.list_missing_requirements():
+            return None
+        from peer.extensions.search.embedding.similarity import ModelSimilarity
+
+        return ModelSimilarity(peer, model_dir or embedding.get_model_dir())

@@ -16,8 +16,9 @@ class SearchServiceHooks(ServiceHooks):
     home_files = (MARKER_FILE,)
 
     def diagnose(self, home: str, identities: Identities) -> Findings:
-        from peer.extensions.search.doctor import check_shared_indexes
+        from peer.extensions.search.doctor import check_model, check_shared_indexes
 
+        yield from check_model(identities)
         yield from check_shared_indexes(identities)
 
     def apply_setting(

@@ -48,7 +48,7 @@ def search_knowledge(
         squads=None if all_squads else squads,
         semantic=open_semantic_search(peer) if hybrid else None,
         history=_open_history(peer),
-        memory=partial(search_memory, peer),
+        memory=partial(search_memory, peer, hybrid=hybrid),
         omitted_ids={cause.subject for cause in home[TurnStore].list_causes("pending")},
     )
     results = search.explain_hidden(peer, search.run(query, peer.progress))

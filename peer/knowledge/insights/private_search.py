@@ -87,7 +87,7 @@ def build_record_fields(entry: PrivateRecord, address: str, now_ms: int) -> Row:
         "score": 0.0,
         "re": None,
         "words": tuple(entry.words),
-        "similarity": None,
+        "similarity": entry.similarity and round(entry.similarity, 3),
         "truncated": entry.is_part or excerpt != entry.text,
     }
 

@@ -18,6 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from copy import deepcopy
 
 from peer.home.storage.nodes import KnowledgeNode
+from peer.knowledge.hooks import MIN_SIMILARITY
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit
 from peer.knowledge.insights.candidates import WordMatches
 from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, KnowledgeIndex, NodeFilter
@@ -37,6 +38,7 @@ PROTECTED_PLACES = 3  # The reserved matches are among this many first hits of a
 # by mistake, so it must not displace the authors with more than that.
 _PROVEN_LEADS = (0, 1)
 _SHORT_MATCH_WORDS = 3  # Next to a match with more words, one word is a chance overlap.
+_BATCH = 50
 
 MatchedWords = Mapping[int, Sequence[str]]  # The query words that each item contains, by row id.
 
@@ -71,12 +73,16 @@ class Ranking:
         self._nodes |= {node.row_id: node for node, _ in self._reserved}
         self.text_scores = self._matches.measure(self._nodes)
 
-    def _reserve_matches(self, best: Sequence[KnowledgeNode]) -> None:
-        """Find the best match of ever smaller circles of authors, of which the last is the team."""
+    def _list_circles(self) -> list[frozenset[str]]:
+        """Return ever smaller circles of authors, of which the last is the team."""
         evidence = self._beliefs.evidence
         team = {self._beliefs.address, *evidence.list_credible_others()}
         circles = [team.union(evidence.list_proven(lead)) for lead in _PROVEN_LEADS]
-        for authors in dict.fromkeys(map(frozenset, (*circles, team))):
+        return [*dict.fromkeys(map(frozenset, (*circles, team)))]
+
+    def _reserve_matches(self, best: Sequence[KnowledgeNode]) -> None:
+        """Find the best match of each circle of authors."""
+        for authors in self._list_circles():
             if self._reserved and self._reserved[-1][0].author in authors:
                 self._reserved[-1] = self._reserved[-1][0], authors
             elif nodes := self._find_best_of(authors, best):
@@ -100,6 +106,41 @@ class Ranking:
         is_short = not best or len(self._matches.list_words(best[0].row_id)) <= _SHORT_MATCH_WORDS
         nodes = matches.select_best(1)
         return [node for node in nodes if is_short or len(matches.list_words(node.row_id)) > 1]
+
+    def select_similar(self, cosines: Mapping[int, float], limit: int) -> dict[int, float]:
+        """Return the cosines of the matches by words and of the best by meaning, for `list_hits`.
+
+        Like a match by words, one by meaning uses up the limit only if the reader may see it, and
+        is reserved if it is the best of a circle of authors.
+
+        Args:
+            cosines: The similarities by row id. A further item needs `MIN_SIMILARITY` (RECALL-105).
+            limit: The number of best matches by meaning. Reserved ones are added.
+        """
+        beliefs = self._beliefs
+        similar = [row_id for row_id, cosine in cosines.items() if cosine >= MIN_SIMILARITY]
+        rows = beliefs.home[KnowledgeIndex].describe_matches(similar, self._filter)
+        authors = {row_id: author for row_id, author, _ in rows}
+        factors = {name: beliefs.get_reputation(name).rank_factor for name in {*authors.values()}}
+        ranked = sorted(authors, key=lambda id: (-cosines[id] * factors[authors[id]], id))
+        nodes = self._take_visible(ranked, limit)
+        for circle in self._list_circles() if nodes and beliefs.evidence.classifier.roster else ():
+            best = self._take_visible([id for id in ranked if authors[id] in circle], 1)
+            nodes += best
+            if all(circle != reserved_circle for _, reserved_circle in self._reserved):
+                self._reserved += [(node, circle) for node in best]
+        kept = cosines.keys() & {*self._nodes, *(node.row_id for node in nodes)}
+        return {row_id: max(cosines[row_id], 0.0) for row_id in sorted(kept)}
+
+    def _take_visible(self, row_ids: Sequence[int], limit: int) -> list[KnowledgeNode]:
+        nodes: list[KnowledgeNode] = []
+        for start in range(0, len(row_ids), _BATCH):
+            batch = row_ids[start : start + _BATCH]
+            stored = self._beliefs.home.nodes.get_by_row_ids(batch)
+            nodes += self._beliefs.select_visible([stored[id] for id in batch if id in stored])
+            if len(nodes) >= limit:
+                break
+        return nodes[:limit]
 
     def list_hits(self, cosines: Mapping[int, float] | None = None) -> list[SearchHit]:
         """Return the candidates best first, with those of a semantic search by row id, if any."""
@@ -226,7 +267,7 @@ def _group_rivals(
     """Return the positions of the current insights that have equal keys and comparable ranks."""
     groups: dict[object, list[int]] = defaultdict(list)
     for place, hit in enumerate(hits):
-        if hit.words and _is_statement(hit):
+        if (hit.words or hit.relevance >= MIN_SIMILARITY) and _is_statement(hit):
             places = groups[get_key(hit)]
             if not places or hit.relevance >= min_share * hits[places[0]].relevance:
                 places.append(place)

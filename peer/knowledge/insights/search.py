@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
+from peer.knowledge.hooks import Similarity
 from peer.knowledge.insights import ranking, relevance
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.trust import filter_linked, filter_trustworthy
@@ -22,7 +23,12 @@ _CANDIDATES_PER_MATCH = 4  # Some turn out to be copies or outranked.
 
 
 def rank_insights(
-    peer: LocalPeer, text: str, *, keep: VisibilityFilter | None = None, limit: int = MAX_MATCHES
+    peer: LocalPeer,
+    text: str,
+    *,
+    keep: VisibilityFilter | None = None,
+    limit: int = MAX_MATCHES,
+    similarity: Similarity | None = None,
 ) -> list[SearchHit]:
     """Return the current insights that match a text best, best first.
 
@@ -32,8 +38,9 @@ def rank_insights(
         keep: Selects the eligible insights, before any limit applies. It must check visibility and
             trust. By default, they are those that the peer's own turns may read.
         limit: The maximum number of results.
+        similarity: The search by meaning, which adds matches to those by words.
     """
-    hits = InsightSearch(peer, keep).rank(text, limit)
+    hits = InsightSearch(peer, keep, similarity).rank(text, limit)
     return ranking.protect_reserved(select_matches(hits, limit))[:limit]
 
 
@@ -61,8 +68,14 @@ class InsightSearch:
         scope: The peer's squads.
     """
 
-    def __init__(self, peer: LocalPeer, keep: VisibilityFilter | None = None) -> None:
+    def __init__(
+        self,
+        peer: LocalPeer,
+        keep: VisibilityFilter | None = None,
+        similarity: Similarity | None = None,
+    ) -> None:
         self._peer = peer
+        self._similarity = similarity
         self._keep = keep or self._keep_readable
         self._is_eligible: dict[str, bool] = {}
         self.scope = relevance.build_scope(peer, None)
@@ -78,7 +91,12 @@ class InsightSearch:
         node_filter = relevance.build_current_filter(self._peer, self.scope, topic)
         count = limit * _CANDIDATES_PER_MATCH
         with self._peer.home.db.pin_data_version():
-            return ranking.Ranking(self.beliefs, split_query(text), node_filter, count).list_hits()
+            ranked = ranking.Ranking(self.beliefs, split_query(text), node_filter, count)
+            if self._similarity is None:
+                return ranked.list_hits()
+        cosines = self._similarity.find_insights(text, node_filter, ranked.text_scores)
+        with self._peer.home.db.pin_data_version():
+            return ranked.list_hits(ranked.select_similar(cosines, count))
 
     def _keep_eligible(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         nodes = list(nodes)

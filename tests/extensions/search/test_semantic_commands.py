@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
 from peer.extensions.search import embedding
+from tests.support.agent_machines import create_laptop
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -71,3 +73,29 @@ def test_index_command_fails_cleanly_if_the_model_cannot_be_downloaded(
     peer.env |= {"HF_HUB_CACHE": str(tmp_path / "empty"), "HF_HUB_OFFLINE": "1"}
     peer.warm = False
     assert len(peer("knowledge", "index", code=1).stderr.splitlines()) == 1
+
+
+@pytest.mark.integration
+@pytest.mark.model
+def test_one_index_command_embeds_the_past_and_serves_the_briefings_of_later_agents(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RECALL-105."""
+    insight, note = "No space is left on the disk.", "Storage has run out on the server."
+    laptop = create_laptop(tmp_path, monkeypatch)
+    laptop("knowledge", "add", insight)
+    laptop("knowledge", "add", "Tin melts early.")
+    for name in ("clerk", "porter"):
+        laptop.add_agent(name, "--run", 'cp "$PEER_TURN" turn.json; echo Done.')
+        (laptop.base / name / "log.md").write_text(f"# One\n{note}\n# Two\nA poem about the sea.")
+        if name == "clerk":
+            peers = laptop("knowledge", "index", "--json").json["peers"]
+            assert {row["peer"]: row["indexed"] for row in peers}[name] >= 2
+    # A scheduled tick lacks the variables that have moved the cache.
+    laptop.env["HF_HUB_CACHE"] = str(tmp_path / "empty")
+    laptop.warm = False
+    laptop("send", "porter", "Are you there?", "--wait", "answer")
+    laptop("send", "porter", "Is my hard drive full?", "--wait", "answer")
+    briefing = json.loads((laptop.base / "porter" / "turn.json").read_bytes())
+    texts = [row["text"] for row in (*briefing["insights"], *briefing["memories"])]
+    assert texts == [insight, f"# One\n{note}"]

@@ -76,6 +76,11 @@ def list_missing_requirements() -> list[str]:
     return [] if is_downloaded else [MODEL]
 
 
+def is_comparable(text: str) -> bool:
+    """Return whether a text is mostly ASCII. The model knows only English."""
+    return 2 * sum(map(str.isascii, text)) >= len(text)
+
+
 @lru_cache(maxsize=1)
 def load_embedder() -> Embedder:
     """Load the embedding model, once per process.

@@ -6,11 +6,14 @@ import sys
 from contextlib import closing
 from typing import NamedTuple
 
+from peer.agents.memory.indexing import index_files, index_history
 from peer.extensions.search import embedding
 from peer.extensions.search.embedding.nearest import update_index
 from peer.extensions.search.embedding.postgres import SharedIndex
 from peer.extensions.search.embedding.semantic import Progress, SemanticIndex
+from peer.extensions.search.embedding.similarity import embed_passages
 from peer.extensions.search.vectors import VectorStore
+from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 
 _BATCH_SIZE = 200
@@ -59,6 +62,21 @@ def build_full_index(home: Home, shared: SharedIndex | None, progress: Progress)
     if index.source.error is not None:
         raise index.source.error
     return IndexCounts(pending, index.source.computed, index.source.copied, uploaded)
+
+
+def index_past(agent: LocalPeer, progress: Progress) -> int:
+    """Embed all new passages of an agent's past, and return their number.
+
+    Raises:
+        ModelError: The model failed. The work that was done until then is kept.
+    """
+    index_history(agent)
+    index_files(agent)
+    total = 0
+    with embedding.wrap_model_errors():
+        for done, total in embed_passages(agent.home, embedding.load_embedder()):
+            progress(done, total, "passages indexed")
+    return total
 
 
 def apply_deletions(home: Home, shared: SharedIndex | None) -> None:

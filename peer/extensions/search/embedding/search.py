@@ -26,10 +26,16 @@ _logger = logging.getLogger(__name__)
 
 @record
 class ModelSearch:
-    """The `SemanticSearch` of a home, with its cluster's shared index if it has one."""
+    """The `SemanticSearch` of a home.
+
+    Attributes:
+        shared: Its cluster's shared index, if it has one.
+        model_dir: The model's directory, or None for the one in the Hugging Face cache.
+    """
 
     home: Home
     shared: SharedIndex | None = None
+    model_dir: str | None = None
 
     def __call__(
         self,
@@ -42,9 +48,10 @@ class ModelSearch:
         """Embed new items and run the search, and warn if it has to fall back."""
         try:
             with embedding.wrap_model_errors():
-                if embedding.list_missing_requirements():
+                if self.model_dir is None and embedding.list_missing_requirements():
                     return None, 0
-                with closing(SemanticIndex(self.home, shared=self.shared)) as index:
+                model = embedding.load_model(self.model_dir) if self.model_dir else None
+                with closing(SemanticIndex(self.home, model, self.shared)) as index:
                     unembedded = index.embed_pending(MAX_EMBEDDINGS_PER_SEARCH, progress)
                     cosines = index.search(text, node_filter, limit, row_ids)
         except embedding.ModelError as error:
@@ -68,7 +75,7 @@ def compare_meanings(
 
     The result is empty if the model cannot judge all of them, so that the words alone decide.
     """
-    if embedding.list_missing_requirements():
+    if not embedding.is_comparable(text) or embedding.list_missing_requirements():
         return {}
     shared = open_shared_index(peer.settings[MEMORY].postgres, peer.identity)
     try:

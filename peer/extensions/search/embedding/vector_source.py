@@ -19,6 +19,8 @@ from peer.extensions.search.embedding.postgres import SharedIndex, SharedIndexEr
 from peer.extensions.search.vectors import NodeVector, VectorStore
 from peer.home.storage import Home
 from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
+from peer.home.text import one_line
+from peer.knowledge.insights.candidates import MAX_SHOWN_CHARS
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from soma_protocol import canonical
 
@@ -138,7 +140,8 @@ class VectorSource:
     def _compute(self, nodes: Sequence[KnowledgeNode]) -> dict[str, Array]:
         if not nodes:
             return {}
-        matrix = self._model.embed([_extract_text(node.data) for node in nodes])
+        linked = self._home.nodes.get_bridges([node.id for node in nodes])
+        matrix = self._model.embed([_extract_text(node, node.id in linked) for node in nodes])
         vectors = {node.id: vector for node, vector in zip(nodes, matrix, strict=True)}
         self._store(nodes, vectors, is_copy=False)
         self.computed += len(nodes)
@@ -164,7 +167,12 @@ class VectorSource:
         return [node for node in public if node.id not in withheld]
 
 
-def _extract_text(data: bytes) -> str:
-    """Return an item's text and topics, the only parts that are worth embedding."""
-    body = canonical.decode(data)["body"]
+def _extract_text(node: KnowledgeNode, is_linked: bool) -> str:
+    """Return an item's text and topics, the only parts that are worth embedding.
+
+    A linked item must not match by parts that its readers neither see nor rate (RECALL-105).
+    """
+    if is_linked:
+        return one_line(node.text, MAX_SHOWN_CHARS)
+    body = canonical.decode(node.data)["body"]
     return " ".join([str(body.get("text", "")), *body.get("topics", ())])
