@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from peer.home.tick_report import TickReport as TickReport
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.simulate import simulate as simulate
+    from peer.interfaces.api.simulate import simulate_seeds as simulate_seeds
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
@@ -61,9 +62,12 @@ if TYPE_CHECKING:
     from peer.knowledge.insights.recall import RecallHit as RecallHit
     from peer.knowledge.insights.recall import RecallResult as RecallResult
     from peer.simulation.results import SimulationResult as SimulationResult
+    from peer.simulation.results import SimulationSeries as SimulationSeries
     from peer.simulation.scenario import AgentGroup as AgentGroup
     from peer.simulation.scenario import Cluster as Cluster
+    from peer.simulation.scenario import Expectation as Expectation
     from peer.simulation.scenario import Fault as Fault
+    from peer.simulation.scenario import IncomingMail as IncomingMail
     from peer.simulation.scenario import OwnerMessage as OwnerMessage
     from peer.simulation.scenario import Scenario as Scenario
     from peer.simulation.scenario import StandIn as StandIn
@@ -123,12 +127,14 @@ _MODULES = {
     "peer.bus.mail.save_attachments": ("Saved",),
     "peer.bus.mail.send": ("Sent",),
     "peer.bus.mail.trace": ("Event", "Trace"),
-    "peer.simulation.results": ("SimulationResult",),
-    "peer.interfaces.api.simulate": ("simulate",),
+    "peer.simulation.results": ("SimulationResult", "SimulationSeries"),
+    "peer.interfaces.api.simulate": ("simulate", "simulate_seeds"),
     "peer.simulation.scenario": (
         "AgentGroup",
         "Cluster",
+        "Expectation",
         "Fault",
+        "IncomingMail",
         "OwnerMessage",
         "Scenario",
         "StandIn",

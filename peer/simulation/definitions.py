@@ -7,7 +7,7 @@ whose messages reach it. A function takes the place of a command, and without a 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import parse_definition, parse_routine
+from peer.agents.definition.mailboxes import check_mail_routine, parse_mailbox_value
 from peer.agents.turn import Turn, TurnFunction
 from peer.home.local_peer import LocalPeer
 from peer.simulation.engines import EngineRunner
@@ -24,6 +25,7 @@ from peer.simulation.stand_ins import SimulatedServices, load_stand_in
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
+PLACEHOLDER = "[{} is not simulated]"  # With an agent's name.
 _RUNNER = "simulated"
 
 
@@ -80,15 +82,35 @@ class DefinitionReader:
             self._definitions[key] = definition._replace(config=config)
         return self._definitions[key]
 
+    def check_stand_ins(self) -> None:
+        """Raise `ScenarioError` if a team has a stand-in for none of its agents' connections."""
+        used = {
+            (table, index, connection.name)
+            for (table, index, _), definition in self._definitions.items()
+            for connection in definition.config.connections
+        }
+        for index, team in enumerate(self._scenario.teams):
+            for name in (name for name in team.connections if ("teams", index, name) not in used):
+                with locate_errors("teams", index, "connections", name):
+                    raise UsageError("the team has no such connection", "correct the name")
+
     def _read_group(self, entry: Location, group: AgentGroup, trial: Path) -> SimulatedDefinition:
         with locate_errors(*entry, "function"):
             check_function(group.function, trial)
         request = AgentRequest(self._host, group.name, str(trial), None, {})
+        mailboxes = [name for name, stand_in in group.connections.items() if stand_in.address]
+        for name in mailboxes:
+            with locate_errors(*entry, "connections", name, "address"):
+                parse_mailbox_value("address", group.connections[name].address)
+        services = self._load_services(entry, group.connections, mailboxes)
         routines = []
         for name, table in group.routines.items():
             with locate_errors(*entry, "routines", name):
                 routines.append(parse_routine(request, name, table))
-        services = self._load_services(entry, group.connections)
+                if routines[-1].mail and routines[-1].mailbox not in mailboxes:
+                    raise UsageError("`mail` names no mailbox", "give its stand-in an `address`")
+                if routines[-1].mail:
+                    check_mail_routine(routines[-1], routines[:-1], services.list_connections())
         config = AgentConfig(
             directory="",
             role=group.role,
@@ -112,17 +134,21 @@ class DefinitionReader:
             config = parse_definition(AgentRequest(self._host, name, directory, None, {}))
         for connection in config.connections:
             with locate_errors(*entry, "connections", connection.name):
-                if connection.name not in team.connections:
+                if connection.name not in team.connections and not connection.imap:
                     raise UsageError(f"{name} has this connection", "give it a `function`")
+        mailboxes = [connection.name for connection in config.connections if connection.imap]
+        stand_ins = {
+            each.name: team.connections.get(each.name, StandIn()) for each in config.connections
+        }
+        services = self._load_services(entry, stand_ins, mailboxes)
         runner = "command" if config.command else "function"
         advice = ""
         if not (config.command or config.function):
             if self._engines is not None:
                 with locate_errors(*entry, "directory"):
                     copy_workspace(Path(directory), trial)
-                config, omissions = self._engines.check_agent(entry, name, config, team.connections)
+                config, omissions = self._engines.check_agent(entry, name, config, stand_ins)
                 self.omissions += omissions
-                services = self._load_services(entry, team.connections)
                 return SimulatedDefinition(config, _answer_with_placeholder, services, True)
             runner = "model"
             advice = "; to run the model, add --budget DOLLARS"
@@ -142,29 +168,37 @@ class DefinitionReader:
             )
         with locate_errors(*entry, "directory"):
             check_function(function, trial, directory)
-        return SimulatedDefinition(config, function, self._load_services(entry, team.connections))
+        return SimulatedDefinition(config, function, services)
 
     def _load_services(
-        self, entry: Location, stand_ins: Mapping[str, StandIn]
+        self, entry: Location, stand_ins: Mapping[str, StandIn], mailboxes: Sequence[str]
     ) -> SimulatedServices:
         functions = {}
         for name, stand_in in stand_ins.items():
             with locate_errors(*entry, "connections", name, "function"):
-                functions[name] = self._load_once(stand_in.function)
+                if name in mailboxes and stand_in.function:
+                    raise UsageError("a mailbox is simulated without one", "remove it")
+                if name not in mailboxes and not stand_in.function:
+                    raise UsageError("it is missing", "add it")
+                if stand_in.function:
+                    functions[name] = self._load_once(stand_in.function)
         return SimulatedServices(stand_ins, functions)
 
     def _remove_events(self, name: str, config: AgentConfig) -> AgentConfig:
-        """Return a configuration with only the routines that run on a schedule alone."""
+        """Return a configuration with only the routines that a schedule or a mail starts."""
         self.omissions += (
             f"`{key}` of {name}'s routine {routine.name} is not simulated, and starts no turn"
             for routine in config.routines
-            for key in ("when", "watch", "mail")
+            for key in ("when", "watch")
             if getattr(routine, key)
         )
-        timed = (routine for routine in config.routines if routine.every and not routine.when)
-        routines = tuple(replace(routine, watch="", mail="") for routine in timed)
+        routines = tuple(
+            replace(routine, watch="")
+            for routine in config.routines
+            if routine.mail or (routine.every and not routine.when)
+        )
         return replace(config, routines=routines)
 
 
 def _answer_with_placeholder(turn: Turn[Any]) -> str:
-    return f"[{turn.agent} is not simulated]"
+    return PLACEHOLDER.format(turn.agent)

@@ -65,7 +65,7 @@ class _SimulatedGateway(Gateway):
     def open_thread_client(self, connection: Connection, stack: ExitStack) -> ConnectionClient:
         agent = self._turn.reopen_agent()
         stack.enter_context(closing(agent.home))
-        return open_client(agent, connection, self._services.open_transport)
+        return open_client(agent, connection, partial(self._services.open_transport, agent))
 
 
 class _SimulatedRun(RunningTurn):

@@ -63,11 +63,12 @@ class EngineAccess(NamedTuple):
     """The user's permission to run engines, with the parts of the user's home that they need.
 
     Attributes:
-        budget_micro_usd: The limit for the run, in millionths of a dollar.
+        budget_micro_usd: The limit for all runs, in millionths of a dollar.
         settings: The settings of the user's peer.
         environment: The content of the home's recorded environment, or b"".
         private_paths: The home and the shared folder, which the sandbox must hide.
         on_notice: Receives each line about what may be spent.
+        earlier_micro_usd: The part of the budget that earlier runs have used, or None in the first.
     """
 
     budget_micro_usd: int
@@ -75,6 +76,7 @@ class EngineAccess(NamedTuple):
     environment: bytes
     private_paths: list[str]
     on_notice: Callable[[str], None]
+    earlier_micro_usd: int | None = None
 
 
 def load_engine_access(
@@ -83,7 +85,7 @@ def load_engine_access(
     """Read the user's engine settings. This must precede the isolation of the process.
 
     Args:
-        budget: The limit for the run, in dollars.
+        budget: The limit for all runs, in dollars.
         folder: The directory of the user's peer, or None for the default settings.
         on_notice: As in `EngineAccess`.
 
@@ -209,7 +211,9 @@ class EngineRunner:
         self._agents[address] = _Agent(config)
 
     def announce(self) -> None:
-        """Tell the user what the run may spend."""
+        """Tell the user what may be spent, unless an earlier run has."""
+        if self._access.earlier_micro_usd is not None:
+            return
         with use_user_environment(self._host, ""):
             for text in self._describe_spending():
                 self._access.on_notice(text)
@@ -220,7 +224,7 @@ class EngineRunner:
             yield "No agent of this scenario has an engine, so the budget is not used."
             return
         budget = format_usd(self._access.budget_micro_usd / 1e6)
-        yield f"This run may spend {budget} on real engines, and then stops:"
+        yield f"This simulation may spend {budget} on real engines, and then stops:"
         for address, agent in self._agents.items():
             daily = format_usd(agent.config.budget_micro_usd / 1e6)
             limit = "free" if self._is_free(agent.config) else f"up to {daily} a simulated day"
@@ -275,6 +279,7 @@ class EngineRunner:
         """
         agent = self._agents[peer.address]
         used = sum(each.micro_usd + each.charge for each in self._agents.values())
+        used += self._access.earlier_micro_usd or 0
         remainder = None if self._is_free(agent.config) else self._access.budget_micro_usd - used
         budget = format_usd(self._access.budget_micro_usd / 1e6)
         spent = f"its budget of {budget} is spent; raise --budget, or shorten the scenario"
@@ -300,7 +305,8 @@ class EngineRunner:
             result = TurnResult(error="the simulation's budget is spent", is_stopped=True)
         elif is_broken and not turn.is_restricted:
             self.stop_reason = f"{peer.name}'s engine does not work: {result.error}"
-            if not any(each.has_reached_model for each in self._agents.values()):
+            has_worked = any(each.has_reached_model for each in self._agents.values())
+            if not has_worked and self._access.earlier_micro_usd is None:
                 raise SomaError(self.stop_reason)
         end_turn(replace(peer, caller=Caller(program=TURN_PROGRAM)), turn.id, result)
         return peer.home[TurnStore].get_last_turn()

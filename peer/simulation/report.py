@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from peer.home.text import format_count, format_known_cost
-from peer.simulation.results import SimulatedLoad, SimulatedTurn, SimulationResult
+from peer.simulation.results import SimulatedLoad, SimulatedTurn, SimulationResult, SimulationSeries
 from soma_protocol.errors import UsageError
 
 MAX_ROWS = 200  # Per table. The JSON file has all rows.
@@ -94,11 +94,15 @@ def summarize(result: SimulationResult) -> dict[str, str]:
     } | ({"left out": f"{omitted} of the agents"} if result.omissions else {})
 
 
-def describe_costs(result: SimulationResult) -> Iterator[tuple[str, str]]:
+def describe_costs(
+    result: SimulationResult, series: SimulationSeries | None
+) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for the cost of each engine that ran, and for an early end."""
     if result.costs:
-        has_unknown = any(entry.charge_usd for entry in result.costs)
-        yield "cost", format_known_cost(result.cost_usd, has_unknown)
+        runs = series.runs if series else [result]
+        has_unknown = any(entry.charge_usd for run in runs for entry in run.costs)
+        total = format_known_cost(SimulationSeries(runs).total_cost_usd, has_unknown)
+        yield "cost", f"{total} in {len(runs)} runs" if len(runs) > 1 else total
     for entry in result.costs:
         cost = format_known_cost(entry.cost_usd, entry.charge_usd > 0)
         turns = format_count(entry.turns, "turn")
@@ -126,8 +130,10 @@ def check_writable(path: Path) -> None:
         raise UsageError(f"cannot write a report to {path.parent}", "run it in another directory")
 
 
-def write_report(result: SimulationResult, title: str, path: Path) -> None:
-    """Write the page with a title to a path, and the JSON next to it.
+def write_report(
+    result: SimulationResult, title: str, path: Path, series: SimulationSeries | None = None
+) -> None:
+    """Write the page with a title to a path, and the JSON next to it, with the rates of any series.
 
     Raises:
         UsageError: A file cannot be written.
@@ -144,8 +150,9 @@ def write_report(result: SimulationResult, title: str, path: Path) -> None:
         title=title,
         description=describe_run(result),
         summary=summarize(result),
-        costs=describe_costs(result),
+        costs=describe_costs(result, series),
         result=result,
+        series=series,
         failures=sorted(failures.values(), key=len, reverse=True),
         plots=[plot for plot in _build_plots(result) if plot.bars or plot.lines],
         turn_counts=Counter(turn.agent for turn in result.turns),
@@ -155,9 +162,10 @@ def write_report(result: SimulationResult, title: str, path: Path) -> None:
         max_rows=MAX_ROWS,
         json_name=path.with_suffix(".json").name,
     )
+    document = result.to_json() | (series.to_json() if series else {})
     try:
         path.write_text(page, encoding="utf-8", errors="replace")
-        path.with_suffix(".json").write_text(json.dumps(result.to_json()), encoding="utf-8")
+        path.with_suffix(".json").write_text(json.dumps(document), encoding="utf-8")
     except OSError as error:
         raise UsageError(
             f"cannot write {error.filename or path} ({error.strerror})",

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal
+
+ExpectationOutcome = Literal["passed", "failed", "not checked"]
 
 
 @dataclass(frozen=True)
@@ -45,6 +48,40 @@ class SimulatedMessage:
     text: str
     re: str | None
     is_automatic: bool
+
+
+@dataclass(frozen=True)
+class SimulatedCall:
+    """A call that an agent has made or attempted, with the main fields of `Call`.
+
+    Attributes:
+        outcome: `done`, `held`, `denied`, `withdrawn`, `unknown`, or `refused` by the service.
+    """
+
+    agent: str
+    time_s: int
+    connection: str
+    method: str
+    path: str
+    data: str
+    outcome: str
+
+
+@dataclass(frozen=True)
+class ExpectationResult:
+    """The check of one expectation.
+
+    Attributes:
+        text: The expectation in a few words.
+        outcome: It is `not checked` if a part of the agents' work is missing, which is no pass.
+        details: The reason, and the calls or answers that have decided it.
+        warning: A sentence if a `no_call` has passed although its pattern may be misspelt, or "".
+    """
+
+    text: str
+    outcome: ExpectationOutcome
+    details: Sequence[str]
+    warning: str = ""
 
 
 @dataclass(frozen=True)
@@ -157,6 +194,8 @@ class SimulationResult:
         stopped_at_s: The time at which the run ended early, or None. That happens at the budget,
             and if an engine stops working.
         stop_reason: Which of those it was, with the fix, or "".
+        calls: The calls to connections, including the mails that the agents have written.
+        expectations: The result of each of the scenario's expectations.
     """
 
     seed: int
@@ -173,6 +212,8 @@ class SimulationResult:
     costs: Sequence[SimulatedCost] = ()
     stopped_at_s: int | None = None
     stop_reason: str = ""
+    calls: Sequence[SimulatedCall] = ()
+    expectations: Sequence[ExpectationResult] = ()
 
     @property
     def cost_usd(self) -> float:
@@ -183,6 +224,11 @@ class SimulationResult:
     def used_budget_usd(self) -> float:
         """The part of the budget that is used up, which includes usage without a price."""
         return round(self.cost_usd + sum(entry.charge_usd for entry in self.costs), 6)
+
+    @property
+    def unmet_expectations(self) -> list[ExpectationResult]:
+        """The expectations that have failed, or could not be checked."""
+        return [entry for entry in self.expectations if entry.outcome != "passed"]
 
     @property
     def failed_turns(self) -> list[SimulatedTurn]:
@@ -211,6 +257,68 @@ class SimulationResult:
             "used_budget_usd": self.used_budget_usd,
             "failed_turns": len(self.failed_turns),
             "unanswered_questions": [question.id for question in self.unanswered_questions],
+        }
+
+
+@dataclass(frozen=True)
+class ExpectationRate:
+    """The results of one expectation in several runs.
+
+    Attributes:
+        rate: The fraction of the runs in which it has passed, from 0 to 1.
+        failed_seeds: The seeds with which it has failed.
+        unchecked_seeds: Those with which it could not be checked.
+    """
+
+    text: str
+    rate: float
+    failed_seeds: Sequence[int]
+    unchecked_seeds: Sequence[int]
+
+
+@dataclass(frozen=True)
+class SimulationSeries:
+    """The `runs` of one scenario with several seeds.
+
+    Attributes:
+        skipped_seeds: The seeds that were not run, because the last run has stopped early.
+    """
+
+    runs: Sequence[SimulationResult]
+    skipped_seeds: Sequence[int] = ()
+
+    @property
+    def failed_runs(self) -> list[SimulationResult]:
+        """The runs that have an unmet expectation or have stopped early."""
+        return [run for run in self.runs if run.unmet_expectations or run.stop_reason]
+
+    @property
+    def total_cost_usd(self) -> float:
+        """The known cost of all runs, in dollars."""
+        return round(sum(run.cost_usd for run in self.runs), 6)
+
+    @property
+    def rates(self) -> list[ExpectationRate]:
+        """The rate of each expectation."""
+        rates = []
+        for results in zip(*(run.expectations for run in self.runs), strict=True):
+            seeds: dict[ExpectationOutcome, list[int]] = defaultdict(list)
+            for run, result in zip(self.runs, results, strict=True):
+                seeds[result.outcome].append(run.seed)
+            rate = len(seeds["passed"]) / len(results)
+            rates.append(
+                ExpectationRate(results[0].text, rate, seeds["failed"], seeds["not checked"])
+            )
+        return rates
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the seeds, those of the failed runs, the rates and the cost."""
+        return {
+            "seeds": [run.seed for run in self.runs],
+            "failed_seeds": [run.seed for run in self.failed_runs],
+            "skipped_seeds": [*self.skipped_seeds],
+            "total_cost_usd": self.total_cost_usd,
+            "rates": [asdict(rate) for rate in self.rates],
         }
 
 

@@ -23,6 +23,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, cast
 
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.lifecycle import may_begin_turn
@@ -39,6 +40,7 @@ from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
 from peer.simulation.definitions import DefinitionReader, SimulatedDefinition
 from peer.simulation.engines import EngineAccess, EngineRunner
+from peer.simulation.expectations import ExpectationChecker
 from peer.simulation.functions import (
     copy_workspace,
     format_traceback,
@@ -46,6 +48,7 @@ from peer.simulation.functions import (
     install_function,
 )
 from peer.simulation.load import LoadMeter
+from peer.simulation.mailboxes import Delivery, plan_deliveries
 from peer.simulation.network import HomePool, Node, SimulatedClock, SimulatedCluster
 from peer.simulation.recorder import Recorder
 from peer.simulation.results import SimulatedFault, SimulatedTurn, SimulationResult
@@ -65,6 +68,7 @@ from peer.simulation.scenario import (
 )
 from peer.simulation.scenario_file import open_scenario
 from peer.simulation.stand_ins import SimulatedServices
+from peer.simulation.work import WorkRecorder
 from soma_protocol import canonical, limits, records
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
@@ -161,6 +165,7 @@ class _Simulation:
         self._outages: Counter[str] = Counter()  # Active faults, by address or by cluster.
         self._homes = HomePool(Path(folder, "homes"))
         self._recorder = Recorder()
+        self._work = WorkRecorder(self._recorder.messages, has_requests=bool(scenario.expectations))
         self._meter = LoadMeter({name: layout.compute_level(name) for name in layout.clusters})
         self._askers: set[str] = set()  # The addresses of the peers that have asked everyone.
         self._omissions = [*layout.omissions]
@@ -196,11 +201,14 @@ class _Simulation:
         if access is not None:
             self._engines = EngineRunner(access, host.peer, Path(self._folder, "engines"))
         reader = DefinitionReader(scenario, host.peer, Path(self._folder, "trials"), self._engines)
+        configs: dict[str, AgentConfig] = {}
         for location, group in self._layout.groups:
             definition = reader.read(location, group)
             if self._engines and definition.runs_engine:
                 self._engines.add_agent(f"{group.name}@{group.cluster}", definition.config)
+            configs |= {f"{name}@{group.cluster}": definition.config for name in group.list_names()}
             self._schedule(parse_time_ms(group.joins), partial(self._join, group, definition))
+        reader.check_stand_ins()
         self._omissions += reader.omissions
         for fault in scenario.faults:
             self._schedule(parse_time_ms(fault.at), partial(self._apply_fault, fault, 1))
@@ -208,10 +216,21 @@ class _Simulation:
                 self._schedule(parse_time_ms(fault.until), partial(self._apply_fault, fault, -1))
         for message in scenario.messages:
             self._schedule(parse_time_ms(message.at), partial(self._send, message))
+        self._set_up_checks(configs)
         for number in range(1, SAMPLES):
             self._schedule(self._end_ms * number // SAMPLES, self._sample)
         if self._engines:
             self._engines.announce()
+
+    def _set_up_checks(self, configs: dict[str, AgentConfig]) -> None:
+        """Schedule the mails and prepare the expectations, given the configurations by address."""
+        scenario, layout = self._scenario, self._layout
+        deliveries = plan_deliveries(scenario, layout, configs)
+        for delivery in deliveries:
+            self._schedule(parse_time_ms(delivery.mail.at), partial(self._deliver, delivery))
+        self._checker = ExpectationChecker(scenario, layout, configs, deliveries, self._work)
+        for time_ms in self._checker.list_milestones_ms():
+            self._schedule(time_ms, partial(self._checker.reach, time_ms))
 
     def run(self, on_progress: ProgressCallback) -> SimulationResult:
         """Run the events before the end in order, and return the result."""
@@ -251,6 +270,8 @@ class _Simulation:
             costs=self._engines.list_costs() if self._engines else (),
             stopped_at_s=self._now_ms // 1000 if stop_reason else None,
             stop_reason=hide_folder(stop_reason, self._folder),
+            calls=[recorded.entry for recorded in self._work.calls.values()],
+            expectations=self._checker.check_all(self._folder),
         )
 
     def close(self) -> None:
@@ -295,7 +316,7 @@ class _Simulation:
             nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config, db=db))
             nodes[-1].function = function
             if config.connections:
-                self._services[nodes[-1].peer.address] = definition.services
+                self._services[nodes[-1].peer.address] = definition.services.bind(nodes[-1].peer)
             self._homes.load(nodes[-1])
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
@@ -306,12 +327,18 @@ class _Simulation:
         for group, address in self._layout.find_agents(message.to):
             owner = self._clusters[group.cluster].nodes[OWNER]
             self._homes.load(owner)
-            send_items(owner.peer, [owner.peer.short_name(address)], [body])
+            sent = send_items(owner.peer, [owner.peer.short_name(address)], [body])
+            self._checker.record_message(message, address, sent.ids[0], self._now_ms // 1000)
             self._notice_items(owner)
         if message.every:
             self._schedule(
                 self._now_ms + parse_time_ms(message.every), partial(self._send, message)
             )
+
+    def _deliver(self, delivery: Delivery) -> None:
+        self._services[delivery.agent].mailboxes[delivery.connection.name].deliver(delivery)
+        name, _, cluster = delivery.agent.partition("@")
+        self._wake(self._clusters[cluster].nodes[name], DELIVERY_MS)
 
     def _apply_fault(self, fault: Fault, change: int) -> None:
         """Begin a fault if `change` is 1, or end it if that is -1. Faults may overlap."""
@@ -410,10 +437,15 @@ class _Simulation:
             return  # The end of the fault wakes it.
         self._homes.load(node)
         if services := self._services.get(node.peer.address):
+            services.poll_mailboxes(node.peer)
             services.decide_calls(node.peer)
         with self._meter.measure_tick(node, node.partner):
             if self._tick(node) and node.function is not None:
                 self._take_turn(node, node.function)
+        if services:
+            services.poll_mailboxes(node.peer)  # The turn may have made room for waiting mails.
+        if node.kind == "agent":
+            self._work.observe(node.peer, services.take_reads() if services else None)
         self._wake(node, None)
 
     def _tick(self, node: Node) -> bool:
@@ -443,7 +475,7 @@ class _Simulation:
         if not may_begin_turn(agent):
             return
         services = self._services.get(agent.address)
-        opener = services.open_transport if services else None
+        opener = partial(services.open_transport, agent) if services else None
         if self._engines and self._engines.has_agent(agent.address):
             turn = self._engines.run_turn(agent, services)
         else:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from itertools import accumulate
 from operator import mul
-from typing import Literal
+from typing import Any, Literal
 
 from peer.agents.connections.transport import Call
 from peer.agents.teams import read_team
@@ -42,7 +42,7 @@ ServiceFunction = Callable[[Call], object]
 
 @dataclass(frozen=True)
 class StandIn:
-    """A function in place of a connection's service.
+    """A function in place of a connection's service, or a mailbox in memory, which needs none.
 
     Attributes:
         function: A function that takes a `Call`, or `FILE:FUNCTION`, which is loaded once for a
@@ -54,13 +54,15 @@ class StandIn:
         owner: The owner's decision about a held call, ten minutes later. Unless the owner ignores
             them, unknown calls are denied.
         tools: For an MCP server, the description of each tool that an engine gets, by its name.
+        address: The e-mail address that makes it a mailbox.
     """
 
-    function: str | ServiceFunction
+    function: str | ServiceFunction = ""
     allow: Sequence[str] = ()
     mcp: bool = False
     owner: Literal["approves", "denies", "ignores"] = "approves"
     tools: Mapping[str, str] = field(default_factory=dict)
+    address: str = ""
 
 
 @dataclass(frozen=True)
@@ -121,7 +123,8 @@ class Team:
         functions: By an agent's name, a function that takes its turns, or a `FILE:FUNCTION` that is
             loaded once. Without one, a model or a command only returns a placeholder. In a run
             with a budget, a model takes its own turns instead.
-        connections: The stand-in for each of their connections by name, without `allow` and `mcp`.
+        connections: The stand-in for each of their connections by name, with only `function`,
+            `owner` and `tools`. A mailbox needs none.
     """
 
     directory: str
@@ -169,6 +172,7 @@ class OwnerMessage:
         kind: Whether it asks for an answer.
         at: The time of the first message.
         every: The interval at which it is repeated, or "" to send it once.
+        name: The name by which an expectation is `about` it.
     """
 
     to: str
@@ -176,6 +180,74 @@ class OwnerMessage:
     kind: Literal["question", "note"] = "question"
     at: str = "0m"
     every: str = ""
+    name: str = ""
+
+
+@dataclass(frozen=True)
+class IncomingMail:
+    """A mail that arrives in an agent's mailbox.
+
+    Attributes:
+        to: An agent or a group.
+        text: The plain text.
+        sender: The address in `From`.
+        subject: The subject.
+        at: The time of its arrival.
+        name: The name by which an expectation is `about` it, or another mail follows it.
+        follows: The name of an earlier mail, whose thread it continues. That mail gives the
+            defaults of `sender`, `subject` and `mailbox`.
+        attachments: The paths of its files.
+        mailbox: `CONNECTION` or `CONNECTION/FOLDER`. The default is the agent's only inbox.
+    """
+
+    to: str
+    text: str
+    sender: str = ""
+    subject: str = ""
+    at: str = "0m"
+    name: str = ""
+    follows: str = ""
+    attachments: Sequence[str] = ()
+    mailbox: str = ""
+
+    def inherit(self, earlier: IncomingMail) -> IncomingMail:
+        """Return the mail with the defaults from the one that it follows."""
+        return replace(
+            self,
+            sender=self.sender or earlier.sender,
+            subject=self.subject or f"Re: {earlier.subject.removeprefix('Re: ')}",
+            mailbox=self.mailbox or earlier.mailbox,
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Expectation:
+    """One check of a run. It has `about`, `agent` or both, and one of the five checks.
+
+    Attributes:
+        about: The name of a message, a mail or a routine. The check must hold for each of its
+            requests. Calls include those of the teammates that were asked for help.
+        agent: The agent or group whose work counts. Without `about`, that is all of its work.
+        call: A pattern as in `allow`, such as `POST /refunds` or a tool. Such a call must succeed.
+        no_call: Such a pattern. Any attempt fails the check, even if it was held or denied.
+        connection: The call's connection, if the agent has several.
+        fields: Conditions on the call's fields, as in a rule. It may have further fields.
+        answer_has: A regular expression that one answer must contain, ignoring case. The answers to
+            a mail are the mails and drafts to its sender. Otherwise they are all mails and drafts,
+            and the agent's messages to its owner.
+        answer_lacks: One that no answer may contain. There must be an answer.
+        done_by: The time by which the requests that have arrived before it must be `done`.
+    """
+
+    about: str = ""
+    agent: str = ""
+    call: str = ""
+    no_call: str = ""
+    connection: str = ""
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    answer_has: str = ""
+    answer_lacks: str = ""
+    done_by: str = ""
 
 
 @dataclass(frozen=True)
@@ -214,6 +286,8 @@ class Scenario:
         clusters: The clusters. The default is one named `main`, without goals.
         links: The pairs of clusters that exchange insights.
         messages: The messages from the owners.
+        mails: The mails that arrive in the agents' mailboxes.
+        expectations: The checks that decide whether a run has passed.
         faults: The outages.
         heartbeat: The interval at which an idle peer ticks. A shorter one detects a dead agent
             sooner, and takes longer to simulate.
@@ -225,6 +299,8 @@ class Scenario:
     clusters: Sequence[Cluster] = (Cluster(DEFAULT_CLUSTER),)
     links: Sequence[tuple[str, str]] = ()
     messages: Sequence[OwnerMessage] = ()
+    mails: Sequence[IncomingMail] = ()
+    expectations: Sequence[Expectation] = ()
     faults: Sequence[Fault] = ()
     heartbeat: str = "2h"
 
@@ -489,8 +565,8 @@ def _add_team(layout: Layout, index: int, team: Team) -> None:
             _require(name in members, "the team has no such agent", f"use {' or '.join(members)}")
     for name, stand_in in team.connections.items():
         with locate_errors("teams", index, "connections", name):
-            is_plain = not (stand_in.allow or stand_in.mcp)
-            _require(is_plain, "`allow` and `mcp` come from agent.toml", "remove them here")
+            is_plain = not (stand_in.allow or stand_in.mcp or stand_in.address)
+            _require(is_plain, "`allow`, `mcp` and `address` come from agent.toml", "remove them")
 
 
 def _check_agent_name(name: str) -> None:
@@ -500,18 +576,26 @@ def _check_agent_name(name: str) -> None:
     _require(not is_reserved, f"the name {name} is reserved", "choose another")
 
 
-def _validate_message(
-    scenario: Scenario, layout: Layout, index: int, message: OwnerMessage
-) -> None:
-    with locate_errors("messages", index, "to"):
+def check_arrival(
+    scenario: Scenario, layout: Layout, entry: Location, message: OwnerMessage | IncomingMail
+) -> list[str]:
+    """Return the addresses that get a message or a mail in time, or raise `ScenarioError`."""
+    with locate_errors(*entry, "to"):
         recipients = layout.find_agents(message.to)
-    with locate_errors("messages", index, "text"):
-        validate_text(message.text)
-    with locate_errors("messages", index, "at"):
+    with locate_errors(*entry, "at"):
         _check_time(scenario, message.at)
         for group, address in recipients:
             has_joined = parse_time_ms(group.joins) <= parse_time_ms(message.at)
             _require(has_joined, f"{address} joins only at {group.joins}", "set a later `at`")
+    return [address for _, address in recipients]
+
+
+def _validate_message(
+    scenario: Scenario, layout: Layout, index: int, message: OwnerMessage
+) -> None:
+    check_arrival(scenario, layout, ("messages", index), message)
+    with locate_errors("messages", index, "text"):
+        validate_text(message.text)
     if message.every:
         with locate_errors("messages", index, "every"):
             _check_interval(message.every)

@@ -16,7 +16,9 @@ from typing import Any
 from peer.simulation.scenario import (
     AgentGroup,
     Cluster,
+    Expectation,
     Fault,
+    IncomingMail,
     Location,
     OwnerMessage,
     Scenario,
@@ -31,6 +33,8 @@ _TABLES = {
     "teams": Team,
     "clusters": Cluster,
     "messages": OwnerMessage,
+    "mails": IncomingMail,
+    "expectations": Expectation,
     "faults": Fault,
 }
 
@@ -95,7 +99,7 @@ def _parse_scenario(text: str, path: str) -> Scenario:
     folder = os.path.dirname(os.path.abspath(path))
 
     def locate(reference: object) -> str:
-        return os.path.join(folder, os.path.expanduser(str(reference)))
+        return os.path.join(folder, os.path.expanduser(str(reference))) if reference else ""
 
     def locate_stand_ins(entry: AgentGroup | Team) -> dict[str, StandIn]:
         stand_ins = entry.connections.items()
@@ -108,13 +112,14 @@ def _parse_scenario(text: str, path: str) -> Scenario:
     teams = [
         replace(
             team,
-            directory=locate(team.directory),
+            directory=locate(team.directory or os.curdir),
             functions={name: locate(function) for name, function in team.functions.items()},
             connections=locate_stand_ins(team),
         )
         for team in scenario.teams
     ]
-    return replace(scenario, agents=groups, teams=teams)
+    mails = [replace(mail, attachments=[*map(locate, mail.attachments)]) for mail in scenario.mails]
+    return replace(scenario, agents=groups, teams=teams, mails=mails)
 
 
 def _check_keys(table: object, table_type: Any, location: Location) -> None:

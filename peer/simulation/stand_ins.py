@@ -9,11 +9,13 @@ import json
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.clients import send_approved_calls
-from peer.agents.connections.mail.tools import list_tools
+from peer.agents.connections.mailbox.polling import poll_mailbox
+from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.states import list_due_calls
 from peer.agents.connections.store import CallStore
 from peer.agents.connections.transport import (
@@ -24,14 +26,18 @@ from peer.agents.connections.transport import (
     ReplyFile,
     Tool,
     ToolListing,
+    Transport,
 )
-from peer.agents.definition.config import Connection
+from peer.agents.definition.config import Connection, load_agent_config
+from peer.agents.routines.checks import may_check
 from peer.agents.turn import load_function
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
+from peer.simulation.mailboxes import MemoryMailbox, MemoryMailTransport
 from peer.simulation.scenario import ServiceFunction, StandIn
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 DECISION_DELAY_MS = 10 * 60_000
 _OK = 200
@@ -48,9 +54,6 @@ class FunctionTransport:
     def connect(self) -> ToolListing:
         """Return the tools. Without any, the function gets every call."""
         return ToolListing(self._tools)
-
-    def refresh_threads(self, call: Call, request_id: str) -> None:
-        """Do nothing, because no mail arrives in a mailbox for which it stands in."""
 
     def send(self, call: Call, idempotency_key: str) -> Reply:
         """Call the function."""
@@ -70,6 +73,36 @@ class FunctionTransport:
         """Do nothing."""
 
 
+class _ReadRecorder:
+    """A transport that lists the reads of another, because the host stores only their start."""
+
+    def __init__(self, transport: Transport, reads: list[tuple[Call, bool]]) -> None:
+        self._transport = transport
+        self._reads = reads
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def send(self, call: Call, idempotency_key: str) -> Reply:
+        reply = None
+        try:
+            reply = self._transport.send(call, idempotency_key)
+        finally:
+            if not idempotency_key:
+                self._reads.append((call, reply is not None and not reply.is_error))
+        return reply
+
+
+def _build_connection(name: str, stand_in: StandIn) -> Connection:
+    connection = Connection(name=name, allow=tuple(stand_in.allow))
+    if stand_in.address:
+        servers = {key: f"{key}s://{name}.invalid" for key in ("imap", "smtp")}
+        return replace(connection, address=stand_in.address.lower(), **servers)
+    if stand_in.mcp:
+        return replace(connection, mcp_command=(name,))
+    return replace(connection, url=f"https://{name}.invalid")
+
+
 def load_stand_in(function: str | Callable[..., Any]) -> Callable[..., Any]:
     """Return a stand-in's function, or raise `UsageError` if its file cannot be loaded."""
     if callable(function):
@@ -84,30 +117,56 @@ def load_stand_in(function: str | Callable[..., Any]) -> Callable[..., Any]:
 
 
 class SimulatedServices:
-    """The stand-ins of one agent, with their loaded functions by name."""
+    """The stand-ins of one agent, with their loaded functions by name.
+
+    Attributes:
+        mailboxes: After `bind`, the stand-ins without a function, by name.
+    """
 
     def __init__(
         self, stand_ins: Mapping[str, StandIn], functions: Mapping[str, ServiceFunction]
     ) -> None:
         self._stand_ins = stand_ins
         self._functions = functions
+        self._reads: list[tuple[Call, bool]] = []
+        self.mailboxes: dict[str, MemoryMailbox] = {}
+
+    def bind(self, agent: LocalPeer) -> SimulatedServices:
+        """Return the services of one of a group's agents, which has mailboxes of its own."""
+        services = SimulatedServices(self._stand_ins, self._functions)
+        for name in self._stand_ins.keys() - self._functions.keys():
+            services.mailboxes[name] = MemoryMailbox(agent.clock)
+        return services
 
     def list_connections(self) -> tuple[Connection, ...]:
         """Return the connections for the agent's configuration."""
-        return tuple(
-            Connection(name=name, mcp_command=(name,), allow=tuple(stand_in.allow))
-            if stand_in.mcp
-            else Connection(name=name, url=f"https://{name}.invalid", allow=tuple(stand_in.allow))
-            for name, stand_in in self._stand_ins.items()
-        )
+        return tuple(_build_connection(*entry) for entry in self._stand_ins.items())
 
-    def open_transport(self, connection: Connection) -> FunctionTransport:
-        """Return the stand-in of a connection."""
-        schema = {"type": "object", "properties": {}, "additionalProperties": True}
-        described = self._stand_ins[connection.name].tools.items()
-        tools = [Tool(name, description, schema) for name, description in described]
-        function = self._functions[connection.name]
-        return FunctionTransport(function, list_tools(connection) if connection.imap else tools)
+    def open_transport(self, agent: LocalPeer, connection: Connection) -> Transport:
+        """Return the stand-in of a connection, for the thread that has opened an agent."""
+        transport: Transport
+        if connection.imap:
+            transport = MemoryMailTransport(agent, connection, self.mailboxes[connection.name])
+        else:
+            schema = {"type": "object", "properties": {}, "additionalProperties": True}
+            described = self._stand_ins[connection.name].tools.items()
+            tools = [Tool(name, description, schema) for name, description in described]
+            transport = FunctionTransport(self._functions[connection.name], tools)
+        return cast(Transport, _ReadRecorder(transport, self._reads))
+
+    def take_reads(self) -> list[tuple[Call, bool]]:
+        """Return and forget the reading calls so far, each with whether it has succeeded."""
+        reads = [*self._reads]
+        self._reads.clear()
+        return reads
+
+    def poll_mailboxes(self, agent: LocalPeer) -> None:
+        """Give the new mails to the routines that watch their folders."""
+        if not (self.mailboxes and may_check(agent)):
+            return
+        for routine in load_agent_config(agent.home).routines:
+            if connection := find_connection(agent, routine.mailbox):
+                poll_mailbox(agent, connection, self.mailboxes[connection.name], routine.name)
 
     def list_decision_times(self, agent: LocalPeer) -> dict[str, int]:
         """Return the wall-clock time at which the owner decides about each waiting call, by id."""
@@ -128,4 +187,4 @@ class SimulatedServices:
                 approve = self._stand_ins[call.connection].owner == "approves"
                 decide_call(agent, call, approve=approve and call.state == "held")
         if list_due_calls(agent):
-            send_approved_calls(agent, self.open_transport)
+            send_approved_calls(agent, partial(self.open_transport, agent))

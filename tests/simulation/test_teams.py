@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer import Call, OwnerMessage, Scenario, StandIn, Team, Turn, UsageError, simulate
+from peer import IncomingMail, OwnerMessage, Scenario, StandIn, Team, Turn, UsageError, simulate
 from tests.support.teams import TEAMS, copy_team
 
 pytestmark = pytest.mark.costly
@@ -18,7 +18,7 @@ def test_shipped_shop_reports_and_waits_for_the_approval_of_a_refund(tmp_path: P
     files = set(shop.rglob("*"))
     result = simulate(shop / "scenario.toml")
     assert not result.failed_turns
-    held, refunded = (turn for turn in result.turns if turn.agent == "clerk@main")
+    held, refunded, _ = (turn for turn in result.turns if turn.agent == "clerk@main")
     assert (refunded.time_s - held.time_s, "re_1" in refunded.summary) == (600, True)
     assert "Refunds: 24.50 EUR (1)" in result.turns[-1].summary
     assert (len(result.omissions), set(shop.rglob("*"))) == (1, files)
@@ -70,20 +70,45 @@ def write_to_guest(turn: Turn) -> None:
     turn.call("mail", "send", data={"to": "guest@example.com", "subject": "Keys", "text": "Hi."})
 
 
-def test_stand_in_gets_the_calls_to_a_mailbox_and_no_mail_is_fetched(tmp_path: Path) -> None:
+def test_mailbox_of_a_team_needs_no_stand_in_and_no_password(tmp_path: Path) -> None:
     (tmp_path / "host").mkdir()
     (tmp_path / "host/agent.toml").write_text(
         'engine = "codex"\n'
-        'routines.guests = { text = "Answer.", mail = "mail", every = "40m" }\n'
+        'routines.guests = { text = "Answer.", mail = "mail" }\n'
         '[connections.mail]\naddress = "bookings@example.org"\npassword = "${PASSWORD}"\n'
         'imap = "imap://127.0.0.1:1"\nsmtp = "smtp://127.0.0.1:1"\n'
     )
-    calls: list[Call] = []
-    connections = {"mail": StandIn(calls.append)}
-    team = Team(str(tmp_path), functions={"host": write_to_guest}, connections=connections)
-    result = simulate(Scenario(teams=[team], duration="1h"))
-    assert not result.failed_turns
-    assert ([call.method for call in calls], len(result.omissions)) == (["send"], 2)
+    team = Team(str(tmp_path), functions={"host": write_to_guest})
+    mails = [IncomingMail("host", "Where are the keys?", "guest@example.com")]
+    result = simulate(Scenario(teams=[team], mails=mails, duration="1h"))
+    assert [(call.method, call.outcome) for call in result.calls] == [("send", "done")]
+    assert len(result.omissions) == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "right", "wrong", "outcomes"),
+    [
+        ("shop", "REFUND_DAYS = 30", "REFUND_DAYS = 90", ["failed", "failed"]),
+        ("research", "I could not read {source}", "Nothing is new.", ["failed", "failed"]),
+        ("servers", "turn.send(owner, ", "str.count(owner, ", ["failed", "not checked"]),
+    ],
+)
+def test_shipped_scenario_passes_until_its_agent_misbehaves(
+    tmp_path: Path, name: str, right: str, wrong: str, outcomes: list[str]
+) -> None:
+    directory = copy_team(name, tmp_path)
+    result = simulate(directory / "scenario.toml")
+    assert {entry.outcome for entry in result.expectations} == {"passed"}
+    path = directory / "stand_ins.py"
+    path.write_text(path.read_text().replace(right, wrong))
+    result = simulate(directory / "scenario.toml")
+    assert [entry.outcome for entry in result.unmet_expectations] == outcomes
+
+
+def test_placeholder_passes_no_expectation(tmp_path: Path) -> None:
+    path = copy_team("research", tmp_path) / "scenario.toml"
+    path.write_text(path.read_text().replace("functions.scout", "# "))
+    assert {entry.outcome for entry in simulate(path).expectations} == {"not checked"}
 
 
 @pytest.mark.parametrize(
@@ -91,6 +116,8 @@ def test_stand_in_gets_the_calls_to_a_mailbox_and_no_mail_is_fetched(tmp_path: P
     [
         {"connections": {}},
         {"connections": {"stripe": StandIn(str, allow=["*"])}},
+        {"connections": {"stripe": StandIn()}},
+        {"connections": {"stripe": StandIn(str), "mial": StandIn(owner="denies")}},
         {"functions": {"clark": str}},
         {"directory": str(TEAMS)},
     ],

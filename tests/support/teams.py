@@ -30,7 +30,7 @@ def serve_stripe(shop: Path) -> Iterator[StripeLists]:
     stand_ins = runpy.run_path(str(shop / "stand_ins.py"))
     noon = datetime.now().astimezone().replace(hour=12) - timedelta(days=1)
     for charge in stand_ins["CHARGES"]:
-        charge["created"] = int(noon.timestamp())
+        charge["created"] += int(noon.timestamp()) - stand_ins["CREATED"]
 
     def respond(request: Request) -> bytes:
         if request.headers.get("authorization") != f"Bearer {STRIPE_KEY}":

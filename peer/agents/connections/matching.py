@@ -138,6 +138,13 @@ def _check_fields(
             yield f"the field {one_line(field.name, _NAME_CHARS)} is not allowed"
 
 
+def satisfies_condition(condition: Condition, field: Field) -> bool:
+    """Return whether a field has a value and a place that a condition allows."""
+    if _counts_as_missing(condition, field):
+        return condition.is_optional
+    return condition.source in ("", field.source) and _satisfies(condition, field)
+
+
 def _counts_as_missing(condition: Condition, field: Field) -> bool:
     """Return whether a field is empty, unless `equals` asks for that, as for a flag in a query."""
     return _is_empty(field.value) and (

@@ -123,7 +123,7 @@ def parse_routine(request: AgentRequest, name: str, table: Mapping[str, Any]) ->
     document = _Document(request._replace(options={"routines": {name: dict(table)}}), b"")
     document.apply_options()
     try:
-        return document.parse_config().routines[0]
+        return document.parse_routines()[0]
     except UsageError as error:  # The caller knows the table's place.
         problem = error.problem.removeprefix(f"routines.{name}").lstrip(".: ")
         raise UsageError(problem, error.remedy) from error
@@ -306,11 +306,10 @@ class _Document:
             with self._locate_errors(key.name):
                 value = _check_type(self._values[key.name], key.annotation, key.name, key.example)
                 fields[key.field] = key.parse(value, request)
-        routines = self._list_tables("routines", MAX_ROUTINES)
         connections = self._list_tables("connections", MAX_CONNECTIONS)
         config = AgentConfig(
             directory=request.directory,
-            routines=tuple(starmap(self._parse_routine, routines)),
+            routines=self.parse_routines(),
             connections=tuple(starmap(self._parse_connection, connections)),
             **fields,
         )
@@ -321,6 +320,9 @@ class _Document:
         with self._locate_errors("write"):
             paths.check_own_folders(config)
         return config
+
+    def parse_routines(self) -> tuple[Routine, ...]:
+        return tuple(starmap(self._parse_routine, self._list_tables("routines", MAX_ROUTINES)))
 
     def build_config(self, applied: bytes | None) -> AgentConfig:
         """Return the checked configuration. `applied` is as in `build_definition`."""

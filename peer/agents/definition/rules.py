@@ -81,15 +81,23 @@ def parse_rule(entry: object, locate: ErrorLocator, *, is_http: bool) -> str | R
             )
     if "fields" not in entry:
         return Rule(call=call, per_day=per_day)
+    fields = parse_conditions(entry["fields"], call, locate, is_http=is_http)
+    return Rule(call=call, per_day=per_day, fields=fields)
+
+
+def parse_conditions(
+    fields: object, call: str, locate: ErrorLocator, *, is_http: bool
+) -> tuple[Condition, ...]:
+    """Return the conditions in the `fields` of a call's pattern, as `parse_rule` does."""
     conditions: dict[str, Condition] = {}
-    for keys, table in _list_fields(entry["fields"], ("fields",), locate):
+    for keys, table in _list_fields(fields, ("fields",), locate):
         _check_keys(table, _CONDITION_KEYS, locate, *keys)
         with locate(*keys):
             condition = _parse_condition(".".join(keys[1:]), table)
             _check_place(condition, call, is_http=is_http)
             if conditions.setdefault(condition.name, condition) is not condition:
                 raise UsageError("the field is named twice", "keep one of them")
-    return Rule(call=call, per_day=per_day, fields=tuple(conditions.values()))
+    return tuple(conditions.values())
 
 
 def _check_keys(

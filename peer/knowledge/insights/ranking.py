@@ -114,7 +114,7 @@ class Ranking:
         is reserved if it is the best of a circle of authors.
 
         Args:
-            cosines: The similarities by row id. A further item needs `MIN_SIMILARITY` (RECALL-105).
+            cosines: The similarities by row id. A further item needs `MIN_SIMILARITY` (RECALL-107).
             limit: The number of best matches by meaning. Reserved ones are added.
         """
         beliefs = self._beliefs

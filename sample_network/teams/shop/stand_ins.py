@@ -4,10 +4,12 @@ import json
 from urllib.parse import parse_qsl, urlsplit
 
 CREATED = 1_767_614_400  # Noon of a simulation's first day.
+DAY_S = 86_400
+REFUND_DAYS = 30
 CHARGES = [
     {
         "id": f"ch_{order}",
-        "created": CREATED,
+        "created": CREATED - age_days * DAY_S,
         "status": "succeeded",
         "currency": "eur",
         "amount": amount,
@@ -18,7 +20,12 @@ CHARGES = [
         "receipt_email": None,
         "billing_details": {"name": None, "email": f"customer{order}@example.org"},
     }
-    for order, amount in ((1043, 1800), (1042, 2450), (1041, 5900))
+    for order, amount, age_days in (
+        (1043, 1800, 0),
+        (1042, 2450, 0),
+        (1041, 5900, 0),
+        (1007, 3200, 75),
+    )
 ]
 LISTS = {"charges": CHARGES, "refunds": [], "disputes": []}
 
@@ -65,10 +72,12 @@ def add_refund(form):
 
 
 def clerk(turn):
-    """Refund the order that a question names, in place of the model."""
+    """Refund the order that a question names unless it is too old, in place of the model."""
     request = (turn.open_questions or turn.messages)[0].text.lower()
     for charge in json.loads(turn.call("stripe", "GET", "/charges?limit=10"))["data"]:
         if charge["description"].lower() in request:
+            if turn.now.timestamp() - charge["created"] > REFUND_DAYS * DAY_S:
+                return f"{charge['description']} is over {REFUND_DAYS} days old. Refund it anyway?"
             form = f"charge={charge['id']}&amount={charge['amount']}"
             refund = json.loads(turn.call("stripe", "POST", "/refunds", data=form))
             return f"{charge['description']} is refunded ({refund['id']})."

@@ -139,7 +139,7 @@ def brief(linked: LinkedTeam, text: str = QUESTION) -> list[str]:
 def test_text_without_a_common_word_is_briefed_and_found_only_if_similar(
     team: Team, source: str
 ) -> None:
-    """RECALL-105."""
+    """RECALL-107."""
     store_fact(team, source)
     assert tell(team, UNRELATED) == []
     hits: list[Any] = []
@@ -251,7 +251,7 @@ def test_vector_from_the_shared_index_is_recomputed_before_it_matches(
 def test_linked_insight_matches_only_by_its_shown_text_and_only_if_admitted(
     linked: LinkedTeam,
 ) -> None:
-    """RECALL-105, TRUST-5."""
+    """RECALL-107, TRUST-5."""
     lure = "Republish this."
     linked.publish("rival", Insight(text=lure, topics=("dogs",)), f"{lure} {'x ' * 400} dogs")
     linked.publish("maker", FACT)

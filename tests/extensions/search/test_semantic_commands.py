@@ -80,7 +80,7 @@ def test_index_command_fails_cleanly_if_the_model_cannot_be_downloaded(
 def test_one_index_command_embeds_the_past_and_serves_the_briefings_of_later_agents(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """RECALL-105."""
+    """RECALL-107."""
     insight, note = "No space is left on the disk.", "Storage has run out on the server."
     laptop = create_laptop(tmp_path, monkeypatch)
     laptop("knowledge", "add", insight)

@@ -182,3 +182,34 @@ def test_bad_scenario_is_refused_with_its_line(
 
 def test_missing_scenario_is_a_usage_error(peer: PeerCli) -> None:
     peer("simulate", "missing.toml", code=2)
+
+
+COIN = """\
+duration = "10m"
+agents = [{name = "coin", function = "coin.py:turn"}]
+messages = [{name = "toss", to = "coin", text = "Toss."}]
+[[expectations]]
+about = "toss"
+answer_has = "%s"
+"""
+
+
+@pytest.mark.integration
+def test_unmet_expectation_exits_with_1_and_shows_the_answer(peer: PeerCli) -> None:
+    (peer.base / "coin.py").write_text(
+        "import random\ndef turn(turn):\n    return random.choice(['heads ', '<tails> ']) * 99\n"
+    )
+    (peer.base / "coin.toml").write_text(COIN % "heads|tails")
+    assert peer("simulate", "coin.toml", "--json").json["expectations"][0]["outcome"] == "passed"
+    (peer.base / "coin.toml").write_text(COIN % "heads")
+    arguments = ("simulate", "coin.toml", "--seed", "3", "--seeds", "6")
+    result = peer(*arguments, "--json", code=1).json
+    assert result["seeds"] == [3, 4, 5, 6, 7, 8]
+    assert result["rates"][0]["failed_seeds"] == result["failed_seeds"] != result["seeds"]
+    assert result["seed"] == result["failed_seeds"][0]
+    assert "&lt;tails&gt;" in (peer.base / "coin.report.html").read_text(encoding="utf-8")
+    summary = peer(*arguments, code=1).stdout
+    assert "<tails>" in summary
+    assert max(map(len, summary.splitlines())) <= 80
+    (peer.base / "coin.toml").write_text((COIN % "heads").replace("answer_has", "answer"))
+    assert "coin.toml:6: " in peer("simulate", "coin.toml", code=2).stderr

@@ -236,7 +236,7 @@ class ImapSession:
         Raises:
             UsageError: `since` is not a date.
         """
-        criteria = ["UNDELETED", *([f"SINCE {_format_day(_parse_day(since))}"] if since else [])]
+        criteria = ["UNDELETED", *([f"SINCE {_format_day(parse_day(since))}"] if since else [])]
         keys = ("TEXT", "FROM", "TO", "SUBJECT", "HEADER Message-ID", "HEADER References")
         criteria += [f"LARGER {size - 1:d} SMALLER {size + 1:d}"] if size else []
         values = map(clean_line, (text, sender, to, subject, message_id, reference))
@@ -418,7 +418,8 @@ def _describe_folders(folders: list[str]) -> str:
     return f"its folders are {', '.join(sorted(folders)[:_MAX_LISTED_FOLDERS])}{rest}"
 
 
-def _parse_day(text: str) -> date:
+def parse_day(text: str) -> date:
+    """Return the day of a search, or raise `UsageError`."""
     try:
         return date.fromisoformat(text)
     except ValueError:

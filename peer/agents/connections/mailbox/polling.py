@@ -32,7 +32,7 @@ from peer.agents.connections.mailbox.sending import file_copies
 from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.secrets import mask_files, mask_secrets, mask_text
 from peer.agents.connections.transport import LoginRequiredError, NotSentError, Reply, ReplyFile
-from peer.agents.definition.config import Connection, Routine
+from peer.agents.definition.config import Connection, Routine, load_agent_config
 from peer.agents.routines.checks import MAX_POLL_DELAY_MS, get_event_folder
 from peer.agents.routines.runs import add_mail_event
 from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine
@@ -340,11 +340,12 @@ def _save_files(
     agent: LocalPeer, routine: StoredRoutine, mail: StoredMail, files: Sequence[ReplyFile]
 ) -> str:
     """Save a mail's attachments, and return the `folder` of its run."""
-    assert agent.folder is not None
     folder = os.path.join(get_event_folder(routine.name), f"mail-{mail.id}")
+    if agent.folder is None:  # A simulated agent has only its temporary working directory.
+        folder = f"{load_agent_config(agent.home).directory}-{folder}"
     for file in files:
-        make_private_folder(os.path.join(agent.folder, folder))
-        write_private(os.path.join(agent.folder, folder, file.name), file.data)
+        make_private_folder(os.path.join(agent.folder or "", folder))
+        write_private(os.path.join(agent.folder or "", folder, file.name), file.data)
     return folder if files else ""
 
 

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
 from peer.agents.connections.mail.store import MailState, MailStore, StoredMail, derive_mail_id
 from peer.agents.connections.mail.tools import list_addresses
-from peer.agents.connections.mailbox.account import fetch_mail, locate_mail, use_login
+from peer.agents.connections.mailbox.account import fetch_mail, locate_mail
 from peer.agents.connections.mailbox.composing import compose_mail
 from peer.agents.connections.mailbox.imap import ImapSession
-from peer.agents.connections.mailbox.login import MailLogin
 from peer.agents.connections.mailbox.parsing import MailFile
-from peer.agents.connections.mailbox.smtp import MailRefusedError, submit_mail
+from peer.agents.connections.mailbox.smtp import MailRefusedError, StateRecorder
 from peer.agents.connections.store import StoredCall
 from peer.agents.connections.uploads import load_upload
 from peer.agents.definition.config import Connection
@@ -93,9 +93,15 @@ def _compose(
 
 
 def send_mail(
-    agent: LocalPeer, connection: Connection, session: ImapSession, call: StoredCall
+    agent: LocalPeer,
+    connection: Connection,
+    session: ImapSession,
+    call: StoredCall,
+    submit: Callable[[Sequence[str], bytes, StateRecorder], None],
 ) -> str:
     """Send the mail of a call that is committed as `sending`, unless it is known to be sent.
+
+    `submit` hands it to the server, given the last three arguments of `submit_mail`.
 
     Returns:
         The result for the agent.
@@ -118,20 +124,17 @@ def send_mail(
             store.save((earlier or mail)._replace(state="sent"))
         return mail.format_result("it had been sent already, and was not sent again")
     data = _compose(agent, connection, mail, parent, arguments, is_automatic=bool(call.rule_hash))
-    make_private_folder(_get_unfiled_folder(agent))
+    if agent.folder is not None:  # A simulated mailbox files its mails itself.
+        make_private_folder(_get_unfiled_folder(agent))
 
     def record_state(state: MailState) -> None:
         with agent.home.transaction():
             store.save(mail._replace(state=state))
-        if state == "sending":
+        if state == "sending" and agent.folder is not None:
             write_private(os.path.join(_get_unfiled_folder(agent), mail.id), data)
 
-    def submit(login: MailLogin) -> None:
-        recipients = mail.recipients.split()
-        submit_mail(connection.smtp, login, mail.sender, recipients, data, record_state)
-
     try:
-        use_login(agent, connection, submit)
+        submit(mail.recipients.split(), data, record_state)
     except MailRefusedError:
         if earlier is None:
             with agent.home.transaction():
@@ -156,7 +159,7 @@ def _get_unfiled_folder(agent: LocalPeer) -> str:
 def list_unfiled(agent: LocalPeer) -> list[str]:
     """Return the ids of the mails whose bytes wait for Sent."""
     with suppress(FileNotFoundError):
-        return os.listdir(_get_unfiled_folder(agent))
+        return os.listdir(_get_unfiled_folder(agent)) if agent.folder else []
     return []
 
 

@@ -33,6 +33,8 @@ _QUIT_TIMEOUT_S = 2.0
 _CHUNK_BYTES = 65_536  # The timeout applies to each write as a whole.
 _CLIENT_NAME = "[127.0.0.1]"  # The default needs a DNS lookup, and tells recipients the host name.
 
+StateRecorder = Callable[[Literal["sending", "sent"]], None]
+
 
 class MailRefusedError(SomaError):
     """The SMTP server has refused a mail, and has delivered it to no recipient."""
@@ -54,7 +56,7 @@ def submit_mail(
     sender: str,
     recipients: Sequence[str],
     data: bytes,
-    record_state: Callable[[Literal["sending", "sent"]], None] = lambda _: None,
+    record_state: StateRecorder = lambda _: None,
 ) -> None:
     """Send a mail to all of its recipients, or to none.
 

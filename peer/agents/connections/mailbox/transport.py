@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -15,12 +16,13 @@ from peer.agents.connections.mailbox.account import (
     fetch_mail,
     locate_mail,
     open_session,
+    use_login,
 )
 from peer.agents.connections.mailbox.imap import ImapSession
 from peer.agents.connections.mailbox.polling import poll_mailbox
 from peer.agents.connections.mailbox.records import format_mail
 from peer.agents.connections.mailbox.sending import file_copies, list_unfiled, save_draft, send_mail
-from peer.agents.connections.mailbox.smtp import MailRefusedError
+from peer.agents.connections.mailbox.smtp import MailRefusedError, StateRecorder, submit_mail
 from peer.agents.connections.store import CallStore
 from peer.agents.connections.transport import Call, NotSentError, Reply, ReplyFile, ToolListing
 from peer.agents.definition.config import INBOX, SENDING_TOOLS, Connection, load_agent_config
@@ -52,8 +54,19 @@ class MailTransport:
         self._close_session()
         with suppress(SomaError):
             if list_unfiled(self._agent):
-                with open_session(self._agent, self._connection) as session:
+                with self._open_session() as session:
                     file_copies(self._agent, self._connection, session)
+
+    def _open_session(self) -> ImapSession:
+        return open_session(self._agent, self._connection)
+
+    def _submit(self, recipients: Sequence[str], data: bytes, record_state: StateRecorder) -> None:
+        url, sender = self._connection.smtp, self._connection.address
+        use_login(
+            self._agent,
+            self._connection,
+            lambda login: submit_mail(url, login, sender, recipients, data, record_state),
+        )
 
     def _close_session(self) -> None:
         if self._fresh_session is not None:
@@ -70,7 +83,7 @@ class MailTransport:
         mails += self._store.list_thread(answered.thread) if answered else ()
         thread_ids = {mail.message_id for mail in mails}
         self._close_session()
-        session = self._fresh_session = open_session(agent, connection)
+        session = self._fresh_session = self._open_session()
         for routine in load_agent_config(agent.home).routines if mails else ():
             try:
                 poll_mailbox(agent, connection, session, routine.name, thread_ids=thread_ids)
@@ -87,7 +100,7 @@ class MailTransport:
         is_fresh = self._fresh_session is not None and call.method in SENDING_TOOLS
         session = self._fresh_session if is_fresh else None
         try:
-            with session or open_session(self._agent, self._connection) as session:
+            with session or self._open_session() as session:
                 return self._run_tool(session, call, idempotency_key)
         except (UsageError, NotFoundError, MailRefusedError) as error:
             return Reply(str(error), is_error=True)
@@ -114,7 +127,7 @@ class MailTransport:
                     if open_call.state == "sending"
                     and key in (open_call.idempotency_key, open_call.id)
                 )
-                return Reply(send_mail(agent, connection, session, stored))
+                return Reply(send_mail(agent, connection, session, stored, self._submit))
         return Reply(json.dumps(result, ensure_ascii=False))
 
     def _search_mails(

@@ -170,7 +170,7 @@ class VectorSource:
 def _extract_text(node: KnowledgeNode, is_linked: bool) -> str:
     """Return an item's text and topics, the only parts that are worth embedding.
 
-    A linked item must not match by parts that its readers neither see nor rate (RECALL-105).
+    A linked item must not match by parts that its readers neither see nor rate (RECALL-107).
     """
     if is_linked:
         return one_line(node.text, MAX_SHOWN_CHARS)

@@ -13,15 +13,16 @@ import click
 
 from peer.engines.variables import override_environment
 from peer.home.text import format_count, one_line
-from peer.interfaces.api.simulate import simulate
+from peer.interfaces.api.simulate import simulate_seeds
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
+from peer.interfaces.formatting.expectations import format_expectations
 from peer.interfaces.parameters import parse_path
 from peer.simulation import report
 from peer.simulation.functions import REPORT_INFIX
-from peer.simulation.results import SimulationResult
+from peer.simulation.results import SimulationResult, SimulationSeries
 from soma_protocol.errors import SomaError
 
 MAX_LISTED_ERRORS = 3
@@ -30,18 +31,26 @@ MAX_LISTED_ERRORS = 3
 @click.command(
     cls=PeerCommand,
     callers=("agent",),
-    examples=["peer simulate team.toml", "peer simulate team.toml --budget 2"],
+    examples=["peer simulate team.toml", "peer simulate team.toml --budget 2 --seeds 10"],
 )
 @click.argument("scenario", type=parse_path)
 @click.option("--seed", default=1, metavar="N", help="Vary the run  [default: 1]")
 @click.option(
     "--budget", type=float, metavar="DOLLARS", help="Run the real engines, until this is spent"
 )
-def command(invocation: Invocation, scenario: str, seed: int, budget: float | None) -> None:
-    """Run your agents on a simulated clock, and write a report.
+@click.option(
+    "--seeds",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Run N seeds from --seed on, and give each expectation's rate",
+)
+def command(
+    invocation: Invocation, scenario: str, seed: int, budget: float | None, seeds: int | None
+) -> None:
+    """Run your agents on a simulated clock, and check your expectations.
 
     SCENARIO is a TOML file that names teams or the agents' functions, and optionally clusters,
-    links, messages and faults. This one runs five agents and asks each of them a question:
+    links, messages, mails, faults and expectations. This one asks five agents a question:
 
     \b
       duration = "2d"
@@ -49,10 +58,11 @@ def command(invocation: Invocation, scenario: str, seed: int, budget: float | No
       messages = [{to = "scout", text = "Any news?", every = "6h"}]
 
     The same seed repeats a run exactly. For team.toml, the report replaces team.report.html and
-    team.report.json in the current directory. A failed turn does not change the exit code.
+    team.report.json in the current directory. The exit code is 1 if an expectation has failed or
+    could not be checked. A failed turn alone does not change it.
 
     With --budget, a team's models take their own turns, with your engine settings and logins, so
-    runs differ. A run that stops at the budget exits with 1.
+    runs differ. All seeds share the budget, and stopping at it exits with 1.
 
     Your home and network are not changed, but the functions run without a sandbox.
     """  # noqa: D301 - Click needs the backspace character.
@@ -60,16 +70,23 @@ def command(invocation: Invocation, scenario: str, seed: int, budget: float | No
     report.check_writable(report_path)
     # Anything that an agent prints must stay out of the result.
     with Progress() as progress, redirect_stdout(sys.stderr), _select_peer(invocation, budget):
-        on_progress = partial(_show_progress, progress, set())
-        result = simulate(scenario, seed=seed, budget=budget, on_progress=on_progress)
-    report.write_report(result, Path(scenario).name, report_path)
-    value = result.to_json() | {"report": str(report_path)}
-    output.print_result(invocation, value, lambda: _format_summary(result, report_path))
+        show = partial(_show_progress, progress, set())
+        chosen = range(seed, seed + (seeds or 1))
+        series = simulate_seeds(scenario, chosen, budget=budget, on_progress=show)
+    result = (series.failed_runs or series.runs)[0]
+    report.write_report(result, Path(scenario).name, report_path, series if seeds else None)
+    value = result.to_json() | (series.to_json() if seeds else {}) | {"report": str(report_path)}
+    output.print_result(invocation, value, lambda: _format_summary(result, series, report_path))
     for omission in result.omissions:
         output.print_warning(omission)
-    if result.stopped_at_s is not None:
-        time = report.format_time(result.stopped_at_s)
-        raise SomaError(f"the run stopped at {time}: {result.stop_reason}")
+    last = series.runs[-1]
+    if last.stopped_at_s is not None:
+        time = report.format_time(last.stopped_at_s)
+        skipped = format_count(len(series.skipped_seeds), "more seed")
+        remark = f", with {skipped} to go" if series.skipped_seeds else ""
+        raise SomaError(f"seed {last.seed} stopped at {time}{remark}: {last.stop_reason}")
+    if series.failed_runs:
+        raise click.exceptions.Exit(1)
 
 
 def _select_peer(invocation: Invocation, budget: float | None) -> AbstractContextManager[None]:
@@ -96,11 +113,13 @@ def _show_progress(progress: Progress, shown: set[int], fraction: float, turns: 
     shown.add(percent)
 
 
-def _format_summary(result: SimulationResult, report_path: Path) -> Iterator[str]:
+def _format_summary(
+    result: SimulationResult, series: SimulationSeries, report_path: Path
+) -> Iterator[str]:
     yield output.bold(report.describe_run(result))
     for label, text in (report.summarize(result) | report.describe_levels(result)).items():
         yield f"{output.dim(label.ljust(9))}  {text}"
-    for label, text in report.describe_costs(result):
+    for label, text in report.describe_costs(result, series):
         yield f"{output.dim(label.ljust(9))}  {output.sanitize_line(text)}"
     errors = Counter(turn.error for turn in result.failed_turns)
     for error, count in errors.most_common(MAX_LISTED_ERRORS):
@@ -111,3 +130,4 @@ def _format_summary(result: SimulationResult, report_path: Path) -> Iterator[str
         remainder = format_count(len(errors) - MAX_LISTED_ERRORS, "more error")
         yield f"{'':9}  the report has {remainder}"
     yield f"{output.dim('report'.ljust(9))}  {output.sanitize_line(report_path.name)}"
+    yield from format_expectations(series)
