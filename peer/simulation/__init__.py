@@ -4,7 +4,6 @@
 memory, `definitions` and `functions` give each agent its configuration and its directory, and `run`
 decides which peer acts next, with the random numbers of `rng`. `recorder` observes the peers, and
 `results` and `report` are the output. With a budget, `engines` checks and pays for the real models,
-and `engine_turn` runs each of their turns.
-`stand_ins` and `mailboxes` replace the services.
+and `engine_turn` runs each of their turns. `stand_ins` and `mailboxes` replace the services.
 `expectation_rules` validates the expectations, and `expectations` checks them against `work`.
 """

@@ -121,8 +121,6 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     subjects += [cause.text for cause in given if cause.routine not in ("", HEARTBEAT)]
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
-    if insights:
-        store.add_shown_insights(turn.id, [row.id for row in insights])
     team, omitted["team"] = list_team(peer, turn.request_id)
     sections = {}
     for section in list_sections():

@@ -139,7 +139,6 @@ class TurnRecord(NamedTuple):
         sessions: A JSON object with the ID and total usage of each of its engines' conversations.
         changes: Its `TurnChanges` as JSON, or "" if it has changed no file.
         request_id: The request that it serves.
-        insight_ids: The ids of the insights in its briefing and its searches, separated by spaces.
     """
 
     id: int
@@ -163,7 +162,6 @@ class TurnRecord(NamedTuple):
     is_suspended: bool = False
     changes: str = ""
     request_id: str = ""
-    insight_ids: str = ""
 
     @property
     def cost(self) -> int | None:
@@ -405,13 +403,6 @@ class TurnStore(Store):
         """Set columns of a turn, which are named like the fields of `TurnRecord`."""
         assignments = ", ".join(f"{name} = ?" for name in columns)
         self._db.write(f"UPDATE turn SET {assignments} WHERE id = ?", *columns.values(), turn_id)
-
-    def add_shown_insights(self, turn_id: int, ids: Sequence[str]) -> None:
-        """Record that a turn was shown the insights with these ids."""
-        with self._db.atomic():
-            if turn := self.find_turn(turn_id):
-                shown = dict.fromkeys([*turn.insight_ids.split(), *ids])
-                self.update_turn(turn_id, insight_ids=" ".join(shown))
 
     def list_turns(self, limit: int = -1) -> list[TurnRecord]:
         """Return up to `limit` turns, or all if it is -1, newest first."""

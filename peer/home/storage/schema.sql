@@ -617,8 +617,7 @@ CREATE TABLE turn (
     sessions        TEXT NOT NULL DEFAULT '{}',
     is_suspended    INTEGER NOT NULL DEFAULT 0,
     changes         TEXT NOT NULL DEFAULT '',
-    request_id      TEXT NOT NULL DEFAULT '',
-    insight_ids     TEXT NOT NULL DEFAULT ''
+    request_id      TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX turn_request ON turn (request_id);
 CREATE INDEX turn_started ON turn (started_at);

@@ -6,7 +6,6 @@ from functools import partial
 
 from peer.agents.memory.search import search_memory
 from peer.agents.turns.store import TurnStore
-from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.hooks import KnowledgeHooks, PathHistory, open_semantic_search
@@ -16,7 +15,6 @@ from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
 from peer.knowledge.insights.scope import describe_caller
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
 from peer.trust.governance.squads import load_own_memberships
-from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 
 
@@ -51,11 +49,7 @@ def search_knowledge(
         memory=partial(search_memory, peer, hybrid=hybrid),
         omitted_ids={cause.subject for cause in home[TurnStore].list_causes("pending")},
     )
-    results = search.explain_hidden(peer, search.run(query, peer.progress))
-    ids = [hit.id for hit in results.hits if hit.kind == Insight.kind]
-    if ids and get_agent_name(peer.caller) and (turn := home[TurnStore].get_running_turn()):
-        home[TurnStore].add_shown_insights(turn.id, ids)
-    return results
+    return search.explain_hidden(peer, search.run(query, peer.progress))
 
 
 def _open_history(peer: LocalPeer) -> PathHistory | None:

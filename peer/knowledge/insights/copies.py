@@ -9,11 +9,12 @@ A wrong match could hide a correction, so every doubtful text counts as a statem
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from difflib import SequenceMatcher
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
+from peer.knowledge.insights.curation.usage import ShowingStore
 from peer.knowledge.insights.search import InsightSearch
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.tokenizer import stem_words
@@ -21,6 +22,7 @@ from soma_protocol import limits
 from soma_protocol.messages import Insight
 from soma_protocol.words import STOP_WORDS, split_words
 
+_COMPARED_INSIGHTS = 500  # Those that were shown last.
 _MIN_SHARED = 0.75  # The share of a copy's content words that its source has.
 _MIN_SHARED_WORDS = 3
 _MAX_COMPARED_CHARS = 2_000  # Aligning two texts takes quadratic time.
@@ -31,23 +33,19 @@ _NEGATIONS = frozenset(("no", "not", "nor", "t", "cannot", "never", "nicht", "ke
 _FILLERS = frozenset(("a", "an", "the", "is", "are"))
 
 
-def find_sources(
-    peer: LocalPeer, body: Insight, shown_ids: Collection[str], earlier_ids: Collection[str]
-) -> tuple[str, ...]:
+def find_sources(peer: LocalPeer, body: Insight, turn_started_ms: int) -> tuple[str, ...]:
     """Return the value of `derived_from` for an agent's new insight, which is usually empty.
 
     Args:
         peer: The agent.
         body: Its new insight.
-        shown_ids: The ids of the insights that its running turn was shown.
-        earlier_ids: The same for its earlier turns. One that has since been withdrawn or disputed
-            is no source, because a fact can return.
+        turn_started_ms: The start of its running turn. An insight that was last shown before it,
+            and has since been withdrawn or disputed, is no source, because a fact can return.
     """
+    shown_ms = {id: at_ms for at_ms, id in peer.home[ShowingStore].list_latest(_COMPARED_INSIGHTS)}
     knowledge = peer.home[KnowledgeStore]
     matches = [
-        node
-        for node in knowledge.get_many({*shown_ids, *earlier_ids}).values()
-        if node.author != peer.address and is_copy(body.text, node.text)
+        node for node in knowledge.get_many(shown_ms).values() if is_copy(body.text, node.text)
     ]
     ids = [node.id for node in matches]
     current = InsightSearch(peer).beliefs.select_visible(matches)
@@ -60,7 +58,8 @@ def find_sources(
         sources = (*_list_sources(node), node.id)
         # A teammate's copy of the agent's own insight must not withdraw that insight's revision.
         is_own = any(each.author == peer.address for each in knowledge.get_many(sources).values())
-        if (node in current or node.id in shown_ids) and not (is_own or node.id in disputed_ids):
+        is_shown_now = shown_ms[node.id] >= turn_started_ms
+        if (node in current or is_shown_now) and not (is_own or node.id in disputed_ids):
             return sources[-limits.cited_insights_max :]
     return ()
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
-from itertools import chain
 from typing import Annotated
 
 from peer.agents.turns.store import TurnStore
@@ -42,7 +41,6 @@ from soma_protocol.relay import LOCAL_TOPIC
 
 Squad = Annotated[str | None, Param(metavar="SQUAD")]
 _PREVIEW_CHARS = 200
-_COMPARED_TURNS = 50
 
 
 @operation(
@@ -120,11 +118,8 @@ def share(
 
 def _mark_copy(peer: LocalPeer, body: Insight) -> Insight:
     """Name the sources of an insight if it repeats one that the agent's turns were shown."""
-    turns = (
-        peer.home[TurnStore].list_own_turns(_COMPARED_TURNS) if get_agent_name(peer.caller) else []
-    )
-    shown, *earlier = [turn.insight_ids.split() for turn in turns] or [[]]
-    source_ids = find_sources(peer, body, shown, {*chain(*earlier)})
+    turn = peer.home[TurnStore].get_running_turn() if get_agent_name(peer.caller) else None
+    source_ids = find_sources(peer, body, turn.started_at) if turn else ()
     # Bridges withhold a copy of an insight that stays, so its author must not be told otherwise.
     if source_ids and exports_insights(peer.home) and must_stay(peer, source_ids):
         body = replace(body, topics=add_local_topic(body.topics))
