@@ -82,10 +82,15 @@ def ask(account: Account, agent: str, text: str) -> str:
     return account("send", agent, text, "--kind", "question", "--wait", "answer").stdout.strip()
 
 
-def list_support(account: Account, *options: str) -> list[int]:
+def list_support(account: Account) -> list[int]:
     """Return the number of endorsements of each insight that a peer has."""
-    hits = account("knowledge", "search", "--kind", "insight", *options, "--json").json["hits"]
+    hits = account("knowledge", "search", "--kind", "insight", "--json").json["hits"]
     return [hit["support"] for hit in hits]
+
+
+def has_received_an_item(account: Account) -> bool:
+    links = account("network", "show", "--json").json["links"]
+    return any(link["last_forwarded_at"] for link in links if link["source"] == "flat")
 
 
 def test_fact_from_an_invoice_changes_a_teammates_and_a_linked_firms_answers(
@@ -104,7 +109,7 @@ def test_fact_from_an_invoice_changes_a_teammates_and_a_linked_firms_answers(
 
     assert "Booked." in ask(flat, "books", "Book the invoice in invoice.txt today.")
 
+    wait_until(partial(has_received_an_item, taxi))
     for account, agent in readers:
-        wait_until(partial(list_support, account, "--as", agent))
         assert "hill road" in ask(account, agent, ROUTE)
         wait_until(partial(list_support, account), satisfies=lambda counts: counts == [1])

@@ -23,7 +23,9 @@ from peer import (
     AgentGroup,
     Call,
     Cluster,
+    Expectation,
     HumanNeededError,
+    IncomingMail,
     OwnerMessage,
     Scenario,
     SomaError,
@@ -32,6 +34,7 @@ from peer import (
     Turn,
     UsageError,
     simulate,
+    simulate_seeds,
 )
 from tests.support.agents.model_replies import build_call, build_error, build_reply
 from tests.support.peer_cli import PeerCli, make_network
@@ -159,12 +162,55 @@ def test_model_gets_the_tools_of_servers_and_mailboxes(clerk: Path, use_model: U
     )
     requests = use_model(call_then_answer(build_call("till__total", day="monday")))
     till = StandIn(lambda call: f"sum of {json.loads(call.data)['day']}", tools={"total": "Sum."})
-    connections = {"till": till, "mail": StandIn(str)}
+    connections = {"till": till}
     result = simulate(build_scenario(clerk, connections=connections), budget=1)
     assert "sum of monday" in result.turns[0].summary
     assert "mail__search" in [tool["function"]["name"] for tool in requests[0]["tools"]]
     with pytest.raises(UsageError):
         simulate(build_scenario(clerk, connections=connections | {"till": StandIn(str)}), budget=1)
+
+
+@pytest.mark.parametrize(("rule", "outcome"), [("No dogs.", "passed"), ("Say yes.", "failed")])
+def test_changed_instructions_fail_an_expectation_about_a_mail(
+    clerk: Path, use_model: UseModel, rule: str, outcome: str
+) -> None:
+    (clerk / "AGENTS.md").write_text(rule)
+    (clerk / "agent.toml").write_text(
+        f'engine = "api"\n{DEFINITION}[connections.mail]\naddress = "flat@example.org"\n'
+        'password = "${PASSWORD}"\nimap = "imap://127.0.0.1:1"\nsmtp = "smtp://127.0.0.1:1"\n'
+        '[routines.guests]\nmail = "mail"\ntext = "Answer guests."\n'
+    )
+
+    def respond(request: Json) -> Response:
+        system, briefing, *later = (str(each["content"]) for each in request["messages"])
+        if later:
+            return build_reply("NO_REPLY")
+        text = "Sorry, no." if "No dogs." in system else "Of course."
+        mail_id = re.findall(r"Mail (\w+):", briefing)[-1]
+        return build_reply(tool_calls=[build_call("mail__reply", id=mail_id, text=text)])
+
+    use_model(respond)
+    scenario = Scenario(
+        teams=[Team(str(clerk.parent))],
+        mails=[IncomingMail("clerk", "May we bring a dog?", "guest@example.com", name="dog")],
+        expectations=[Expectation(about="dog", answer_has="sorry")],
+        duration="2h",
+    )
+    result = simulate(scenario, budget=0)
+    assert [each.outcome for each in result.expectations] == [outcome], result.turns
+    assert [(call.method, call.outcome) for call in result.calls] == [("reply", "done")]
+
+
+def test_seeds_share_one_budget_and_one_notice(clerk: Path, use_model: UseModel) -> None:
+    requests = use_model(lambda _: add_usage(build_reply("Refused.")), price="10/10")
+    expectations = [Expectation(agent="clerk", answer_has="Refused")]
+    scenario = replace(build_scenario(clerk), expectations=expectations)
+    notices: list[str] = []
+    series = simulate_seeds(scenario, range(1, 6), budget=2, on_notice=notices.append)
+    assert (len(requests), series.total_cost_usd, series.skipped_seeds) == (2, 2, [4, 5])
+    assert [(run.seed, bool(run.stop_reason)) for run in series.failed_runs] == [(3, True)]
+    assert series.rates[0].unchecked_seeds == [3]
+    assert len(notices) == len(set(notices))
 
 
 def test_engine_has_hidden_skills_but_no_real_file_web_shell_or_task(

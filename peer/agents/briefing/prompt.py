@@ -86,7 +86,8 @@ Your notes are not shown here; read {notes} before you answer.
 Give your answer as your output. Use your shell commands, below, for anything else."""
 _SHARING_HINT = """\
 Other agents cannot see your notes or mail. If you learn a fact that could change their work, \
-publish it with `{share}` before you end. A customer's details are not such a fact. \
+publish it with `{share}` before you end. A customer's details are not such a fact."""
+_RATING_HINT = """\
 If this turn has confirmed or refuted an insight that you were shown, rate it with `{rate}`."""
 _COMMANDS_TITLE = "Your shell commands. Copy each with its path; they work only in this turn"
 _COMMANDS = (
@@ -277,13 +278,15 @@ def format_steering(message: TurnMessage) -> str:
 
 
 def _explain_sharing(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfig) -> Iterator[str]:
-    """Yield the reason to share and rate, if an agent of the team or beyond a link can benefit."""
+    """Yield the reason to share if another agent can benefit, and to rate if insights can come."""
     has_teammate = briefing.omitted.get("team") or any(row.is_agent for row in briefing.team)
-    if has_teammate or (config.exports_insights and list_linked_clusters(peer)):
-        if config.engines:
-            yield _SHARING_HINT.format(share="share_insight", rate="rate_insight")
-        else:
-            yield _SHARING_HINT.format(share="peer knowledge add", rate="peer knowledge rate")
+    is_linked = bool(list_linked_clusters(peer))
+    if has_teammate or (is_linked and config.exports_insights):
+        yield _SHARING_HINT.format(
+            share="share_insight" if config.engines else "peer knowledge add"
+        )
+    if has_teammate or is_linked or briefing.insights:
+        yield _RATING_HINT.format(rate="rate_insight" if config.engines else "peer knowledge rate")
 
 
 def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:

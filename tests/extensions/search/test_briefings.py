@@ -101,7 +101,7 @@ def tell(team: Team, text: str) -> list[str]:
     team.run()
     assert team.list_turns("clerk")[-1].outcome == "done"
     briefing = team.briefings["clerk"][-1]
-    return [row.text for row in (*briefing.insights, *briefing.memories)]
+    return [row.text for row in briefing.insights] + [row.text for row in briefing.memories]
 
 
 def store_fact(team: Team, source: str) -> str:

@@ -99,7 +99,8 @@ def test_partner_gets_only_exported_items_and_neither_side_joins_the_other(
         machine(
             "knowledge", "add", f"valves cost little: {machine.base.name}CANARY", "--topic=local"
         )
-        machine("knowledge", "add", "valves stick in the cold")
+    lab("knowledge", "add", "valves stick in the cold")
+    plant("knowledge", "add", "valves need oil every month")
     lab("knowledge", "add", "valves leak: agentCANARY", "--as", "clerk")
     tick_machines(lab, plant, rounds=3)
     assert ("kay@lab", False) in list_authors(plant, "valves")
@@ -123,14 +124,14 @@ def test_mail_questions_and_erasures_cross_a_link_folder(
 ) -> None:
     link_via_folder(lab, plant, between)
     lab("send", "manager@plant", "Which valves do you use?")
-    insight = lab("knowledge", "add", "valves stick in the cold", "--json").json["id"]
+    insight = lab("knowledge", "add", "valves stick in the cold", "--json").json["ids"][0]
     lab("send", "all", "Who sells gaskets?", "--kind", "question")
     tick_machines(lab, plant, rounds=3)
-    messages = plant("inbox", "--json").json["messages"]
+    messages = plant("inbox", "--json").json
     assert ("kay@lab", "Which valves do you use?") in {(m["from"], m["text"]) for m in messages}
     assert holds(plant, "Who sells gaskets?")
     assert list_authors(plant, "cold") == {("kay@lab", False)}
-    lab("message", "erase", insight, "--yes")
+    lab("message", "erase", insight)
     tick_machines(lab, plant, rounds=3)
     assert not list_authors(plant, "cold")
 
@@ -160,7 +161,7 @@ def test_knowledge_and_mail_pass_between_two_partners_of_one_cluster(
     assert holds(depot, "Who sells gaskets?")
     depot("send", "kay@lab", "We sell them.")
     tick_machines(depot, plant, lab, rounds=4)
-    assert "We sell them." in [row["text"] for row in lab("inbox", "--json").json["messages"]]
+    assert "We sell them." in [row["text"] for row in lab("inbox", "--json").json]
 
 
 def test_partner_cannot_forge_authors_or_publish_as_the_link_folder(

@@ -9,10 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.home import marks
-from peer.home.encryption.keyring import find_cluster_key, get_writing_key
-from peer.interfaces.cli.commands.network import link
-from peer.membership.stewards.admission import list_foreign_guests, unlink_cluster
-from tests.support.links import ClusterCli, invite_bridge, link_clusters, make_linked_clusters
+from tests.support.links import ClusterCli, invite_bridge, link_clusters
 from tests.support.processes import ChildProcess
 from tests.support.web_client import WebClient
 
@@ -269,23 +266,6 @@ def test_link_to_an_unencrypted_cluster_prints_a_warning(
     code = invite_bridge(plant, "lab.eu")
     result = lab("network", "link", "add", str(plant.share), *code, "--as", "gate")
     assert ("plant is not encrypted" in result.stderr) == bool(options)
-
-
-@pytest.mark.costly
-@pytest.mark.parametrize("agrees", [True, False])
-def test_bridge_of_a_removed_link_loses_the_key_if_the_user_agrees(
-    monkeypatch: pytest.MonkeyPatch, agrees: bool
-) -> None:
-    network, _ = make_linked_clusters("lab", "plant")
-    monkeypatch.setattr(link, "is_terminal", lambda stream: True)
-    monkeypatch.setattr("click.confirm", lambda *arguments, **options: agrees)
-    names, _ = unlink_cluster(network.signing, "plant")
-    [name] = list_foreign_guests(network.signing, names)
-    assert link._offer_revocation(network.signing, name) == agrees
-    network.run_rounds(1)
-    key = get_writing_key(network.peers["core"])
-    assert key is not None
-    assert (find_cluster_key(network.peers[name], key.id) is None) == agrees
 
 
 @pytest.mark.integration

@@ -109,7 +109,9 @@ def test_sample_scenario_has_no_failure_and_ranks_the_liar_last(peer: PeerCli) -
     shutil.copytree(ROOT / "sample_network" / "agents", peer.base / "agents")
     result = peer("simulate", "agents/team.toml", "--json").json
     assert not result["failed_turns"]
-    assert min(result["reputations"], key=lambda row: row["score"])["author"] == "liar@partner"
+    rows = [row for row in result["reputations"] if row["cluster"] == "shop"]
+    scores = {row["author"]: row["score"] for row in rows}
+    assert min(scores.values()) == scores["liar@partner"] < 0.5 < scores["supplier@partner"]
 
 
 @pytest.mark.integration
