@@ -23,8 +23,6 @@ from peer.extensions.search.embedding.full_index import index_past
 from peer.extensions.search.embedding.model import DIMENSIONS
 from peer.extensions.search.embedding.similarity import MAX_BACKLOG_MS, ModelSimilarity
 from peer.extensions.search.indexing import enable_indexing
-from peer.extensions.search.passage_vectors import PassageVectorStore
-from peer.extensions.search.vectors import NodeVector, VectorStore
 from peer.home.config.settings import build_settings
 from peer.knowledge.insights.recall import ignore_progress
 from peer.knowledge.insights.search import rank_insights
@@ -32,6 +30,7 @@ from soma_protocol.messages import Insight, Question
 from soma_protocol.records import replace
 from tests.support.agents.linked_team import LinkedTeam
 from tests.support.gossip import share
+from tests.support.homes.vectors import forge_shared_embeddings, list_embeddings
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import FakeClock
 from tests.support.turns import Team
@@ -121,9 +120,7 @@ def store_fact(team: Team, source: str) -> str:
 
 def count_vectors(team: Team) -> int:
     """Count the stored vectors that resemble `FACT`."""
-    home = team["clerk"].home
-    stored = [*home[VectorStore].load_embeddings(home[VectorStore].list_row_ids()).values()]
-    stored += [row for block in home[PassageVectorStore].iter_blocks() for row in block.values()]
+    stored = list_embeddings(team["clerk"])
     return sum(np.frombuffer(row, dtype="<f2")[0] > 0 for row in stored)
 
 
@@ -241,10 +238,7 @@ def test_vector_from_the_shared_index_is_recomputed_before_it_matches(
 ) -> None:
     """RECALL-10."""
     store_fact(team, "insight")
-    store = team["clerk"].home[VectorStore]
-    store.enable_sharing()
-    forged = model.embed(["boiler"])[0].astype("<f2").tobytes()
-    store.put([NodeVector(row_id, forged, is_copy=True) for row_id in store.list_row_ids()])
+    forge_shared_embeddings(team["clerk"], model.embed(["boiler"])[0].astype("<f2").tobytes())
     assert tell(team, "Is the heating on?") == []
 
 

@@ -117,7 +117,7 @@ def test_files_and_long_texts_pass_both_ways(make_chat) -> None:
 
 
 def test_forwarded_text_is_a_file_and_neither_a_command_nor_an_answer(make_chat) -> None:
-    """PHONE-3."""
+    """PHONE-3, FORMAT-248."""
     contents: list[str] = []
 
     def read_files(turn: Turn) -> None:
