@@ -45,6 +45,11 @@ create_other_cluster() {
     mkdir "$1" && PEER_HOME=$2 LOGNAME=$2 peer init "$1/net" --cluster "$1" --no-passphrase
 }
 
+# Usage: print_link_code CLUSTER DIR
+print_link_code() {
+    peer member invite "$1" --link --via "$2" 2>/dev/null | sed 's/.* //'
+}
+
 # Tick all peers until news has crossed two links.
 sync_clusters() {
     for _ in 1 2 3 4; do peer tick --all; done
