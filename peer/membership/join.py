@@ -473,7 +473,7 @@ def check_ticket_usable(
         if link.cluster != ticket.link:
             raise UsageError(
                 f"this code is for a link with {ticket.link}, not with {link.cluster}",
-                f"ask for one from `peer member invite {link.cluster} --link`",
+                f"ask for an invitation that names {link.cluster}",
             )
         check_same_root(roster, link.cluster, link.root)
     if ticket.admitter and ticket.admitter_key:

@@ -109,7 +109,7 @@ class _SimulatedRun(RunningTurn):
 
 
 class _SimulatedRestrictedRun(RestrictedRun, _SimulatedRun):
-    """Such a turn that answers a linked cluster."""
+    """A simulated turn that answers a linked cluster."""
 
 
 def _reopen_agent(agent: LocalPeer) -> LocalPeer:

@@ -218,6 +218,15 @@ class EngineRunner:
             for text in self._describe_spending():
                 self._access.on_notice(text)
 
+    def announce_usage(self) -> None:
+        """Tell the user how much of the budget is known to be used."""
+        used = format_usd(self._sum_usage() / 1e6)
+        self._access.on_notice(f"The engines have used at least {used} of the budget.")
+
+    def _sum_usage(self) -> int:
+        used = sum(each.micro_usd + each.charge for each in self._agents.values())
+        return used + (self._access.earlier_micro_usd or 0)
+
     def _describe_spending(self) -> Iterator[str]:
         host = self._host
         if not self._agents:
@@ -239,7 +248,7 @@ class EngineRunner:
                 _NOTICE_COLUMNS,
             )
         elif paid:
-            yield "A reply is priced when it has arrived, so the last one can exceed the budget."
+            yield "A reply is priced on arrival, so the last one and its retries can exceed that."
         warnings: list[str | None] = []
         for name, model in candidates:
             engine = get_engine(host, name)
@@ -278,8 +287,7 @@ class EngineRunner:
             SomaError: The engine does not work, and none has yet, so there is nothing to report.
         """
         agent = self._agents[peer.address]
-        used = sum(each.micro_usd + each.charge for each in self._agents.values())
-        used += self._access.earlier_micro_usd or 0
+        used = self._sum_usage()
         remainder = None if self._is_free(agent.config) else self._access.budget_micro_usd - used
         budget = format_usd(self._access.budget_micro_usd / 1e6)
         spent = f"its budget of {budget} is spent; raise --budget, or shorten the scenario"
@@ -290,14 +298,16 @@ class EngineRunner:
             return None
         host = self._restrict_host(agent.config)
         is_unconfined = self._lacks_sandbox and agent.config.is_unconfined
-        result = run_engine_turn(
-            peer, host, turn, services, max_micro_usd=remainder, is_unconfined=is_unconfined
-        )
-        turn = peer.home[TurnStore].find_turn(turn.id) or turn
-        agent.turns += 1
-        agent.tokens += turn.tokens
-        agent.micro_usd += turn.micro_usd
-        agent.charge += turn.charge
+        try:
+            result = run_engine_turn(
+                peer, host, turn, services, max_micro_usd=remainder, is_unconfined=is_unconfined
+            )
+        finally:  # An interrupted turn has a cost too.
+            turn = peer.home[TurnStore].find_turn(turn.id) or turn
+            agent.turns += 1
+            agent.tokens += turn.tokens
+            agent.micro_usd += turn.micro_usd
+            agent.charge += turn.charge
         agent.has_reached_model |= bool(turn.tokens or turn.micro_usd or not result.error)
         is_broken = result.is_unavailable or not agent.has_reached_model
         if result.error and remainder is not None and turn.micro_usd + turn.charge >= remainder:

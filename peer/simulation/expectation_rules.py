@@ -39,13 +39,14 @@ class Subject(NamedTuple):
         return bool(self.deliveries or (self.message and not self.message.every))
 
 
-class ExpectationRule(NamedTuple):
+class ParsedExpectation(NamedTuple):
     """A valid expectation.
 
     Attributes:
         kind: The key that states it, such as `no_call`.
         value: That key's value, with a call's pattern in its normal form.
         agents: The addresses that `agent` stands for, if it is set.
+        connection: The name of a call's connection, or "" for all.
     """
 
     kind: str
@@ -57,8 +58,8 @@ class ExpectationRule(NamedTuple):
     conditions: Sequence[Condition] = ()
 
 
-class RuleReader:
-    """Reads the expectations of one run, given the agents' configurations by address."""
+class ExpectationParser:
+    """A parser of the expectations of one run, given the agents' configurations by address."""
 
     def __init__(
         self,
@@ -72,7 +73,7 @@ class RuleReader:
         self._configs = configs
         self._deliveries = deliveries
 
-    def read_all(self) -> list[ExpectationRule]:
+    def read_all(self) -> list[ParsedExpectation]:
         """Return the rule of each expectation, or raise `ScenarioError`."""
         scenario = self._scenario
         names = {routine.name for config in self._configs.values() for routine in config.routines}
@@ -86,7 +87,7 @@ class RuleReader:
         choices = sorted(names - {""})
         return [self._read(*entry, choices) for entry in enumerate(scenario.expectations)]
 
-    def _read(self, index: int, expectation: Expectation, names: list[str]) -> ExpectationRule:
+    def _read(self, index: int, expectation: Expectation, names: list[str]) -> ParsedExpectation:
         locate = partial(locate_errors, "expectations", index)
         with locate():
             kinds = [kind for kind in _KINDS if getattr(expectation, kind)]
@@ -101,7 +102,7 @@ class RuleReader:
         kind, value = kinds[0], getattr(expectation, kinds[0])
         label = ", ".join(filter(None, (expectation.about, expectation.agent)))
         text = f"{label}: {kind.replace('_', ' ')} {value}"
-        rule = ExpectationRule(kind, value, text, subject, agents)
+        rule = ParsedExpectation(kind, value, text, subject, agents)
         if kind in ("call", "no_call"):
             return self._read_call(index, expectation, rule)
         with locate("fields" if expectation.fields else "connection"):
@@ -146,8 +147,8 @@ class RuleReader:
             raise UsageError(f"{entry.name} arrives only at {entry.at}", "count from the start")
 
     def _read_call(
-        self, index: int, expectation: Expectation, rule: ExpectationRule
-    ) -> ExpectationRule:
+        self, index: int, expectation: Expectation, rule: ParsedExpectation
+    ) -> ParsedExpectation:
         locate = partial(locate_errors, "expectations", index)
         with locate("connection"):
             connection = self._find_connection(expectation.connection, rule)
@@ -164,13 +165,13 @@ class RuleReader:
             with locate("fields", condition.name):
                 _check_condition(condition, arguments)
         phrases = [f"{each.name} {describe_condition(each) or 'set'}" for each in conditions]
-        text = f"{rule.text} on {connection.name}"
+        # A teammate may reach the same service under another name.
+        name = expectation.connection if rule.kind == "no_call" else connection.name
+        text = f"{rule.text} on {name}" if name else rule.text
         text += f" with {', '.join(phrases)}" if phrases else ""
-        return rule._replace(
-            value=pattern, text=text, connection=connection.name, conditions=conditions
-        )
+        return rule._replace(value=pattern, text=text, connection=name, conditions=conditions)
 
-    def _find_connection(self, name: str, rule: ExpectationRule) -> Connection:
+    def _find_connection(self, name: str, rule: ParsedExpectation) -> Connection:
         agents = rule.agents or rule.subject.agents
         connections = {each.name: each for key in agents for each in self._configs[key].connections}
         if not connections:
@@ -190,11 +191,11 @@ def _narrow(recipients: list[str], agents: list[str]) -> list[str]:
 
 def _check_expression(text: str) -> None:
     try:
-        matches_nothing = re.search(text, "")
+        matches_empty_text = re.search(text, "")
     except re.error as error:
         fix = "put a backslash before each of ( ) [ ] + * ? $ that stands for itself"
         raise UsageError(f"the regular expression is invalid ({error})", fix) from error
-    if matches_nothing:
+    if matches_empty_text:
         raise UsageError("it matches even an empty answer", "name words that must occur")
 
 

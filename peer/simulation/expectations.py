@@ -21,7 +21,7 @@ from peer.agents.connections.permissions import covers_target, format_target
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, AgentConfig, Condition, Connection, Rule
 from peer.simulation.definitions import PLACEHOLDER
-from peer.simulation.expectation_rules import ExpectationRule, RuleReader
+from peer.simulation.expectation_rules import ExpectationParser, ParsedExpectation
 from peer.simulation.functions import hide_folder
 from peer.simulation.mailboxes import Delivery
 from peer.simulation.report import format_time
@@ -91,7 +91,7 @@ class ExpectationChecker:
         work: WorkRecorder,
     ) -> None:
         """Prepare the checks, given the configurations by address, or raise `ScenarioError`."""
-        self._rules = RuleReader(scenario, layout, configs, deliveries).read_all()
+        self._rules = ExpectationParser(scenario, layout, configs, deliveries).read_all()
         self._configs = configs
         self._deliveries = deliveries
         self._work = work
@@ -113,21 +113,26 @@ class ExpectationChecker:
         """Record that the owner has sent one of the scenario's messages to an agent's address."""
         self._messages.append((message, agent, item_id, time_s))
 
-    def check_all(self, folder: str) -> list[ExpectationResult]:
-        """Return the result of each expectation, without the paths of the run's folder."""
+    def check_all(self, folder: str, faults: Sequence[str]) -> list[ExpectationResult]:
+        """Return the result of each expectation, without the paths of the run's folder.
+
+        None passes if there are `faults` of stand-ins, which may have kept an agent from acting.
+        """
         results = []
         for rule in self._rules:
             outcome, details = self._check(rule)
+            if faults and outcome == "passed":
+                outcome, details = "not checked", faults
             lines = [hide_folder(line, folder) for line in details]
             is_absence = (rule.kind, outcome) == ("no_call", "passed")
             warning = self._describe_near_miss(rule) if is_absence else ""
             results.append(ExpectationResult(rule.text, outcome, lines, warning))
         return results
 
-    def _describe_near_miss(self, rule: ExpectationRule) -> str:
+    def _describe_near_miss(self, rule: ParsedExpectation) -> str:
         """Return a warning if a pattern covers no call of the run, but resembles one, or ""."""
         calls = [each.call for each in self._work.calls.values()]
-        calls = [call for call in calls if call.connection == rule.connection]
+        calls = [call for call in calls if rule.connection in ("", call.connection)]
         if any(_is_targeted(rule, call) for call in calls):
             return ""
         targets = [
@@ -141,7 +146,7 @@ class ExpectationChecker:
     def _has_reached(self, time_ms: int) -> bool:
         return self._reached_ms >= min(time_ms, self._end_ms - 1)
 
-    def _check(self, rule: ExpectationRule) -> _Verdict:
+    def _check(self, rule: ParsedExpectation) -> _Verdict:
         until_ms = parse_time_ms(rule.value) if rule.kind == "done_by" else self._end_ms
         is_cut = not self._has_reached(until_ms)
         check = {"done_by": self._check_deadline, "call": self._check_call}.get(
@@ -159,7 +164,7 @@ class ExpectationChecker:
 
     # -------------------------------------------------------------------------------------- cases
 
-    def _list_cases(self, rule: ExpectationRule, until_s: float) -> Iterator[_Case]:
+    def _list_cases(self, rule: ParsedExpectation, until_s: float) -> Iterator[_Case]:
         """Yield the cases whose input has come before a time."""
         subject = rule.subject
         for agent in subject.agents:
@@ -203,10 +208,10 @@ class ExpectationChecker:
     def _add_teammates(self, case: _Case) -> _Case:
         """Add the requests that a case's messages have started. Those follow their messages."""
         for key, message in self._work.sent:
-            recorded = self._work.inputs.get((message.to, message.id))
-            is_new = recorded and all(part.request is not recorded.request for part in case.parts)
-            if recorded and is_new and case.covers(key, ()):
-                case.parts.append(_Part(recorded.request))
+            for agent in self._configs if case.covers(key, ()) else ():  # It may be sent to all.
+                recorded = self._work.inputs.get((agent, message.id))
+                if recorded and all(part.request is not recorded.request for part in case.parts):
+                    case.parts.append(_Part(recorded.request))
         return case
 
     def _find_placeholder(self, case: _Case) -> str:
@@ -216,7 +221,7 @@ class ExpectationChecker:
                 return f"{name} only returned a placeholder"
         return ""
 
-    def _find_gap(self, rule: ExpectationRule, case: _Case) -> str:
+    def _find_gap(self, rule: ParsedExpectation, case: _Case) -> str:
         """Return the reason why a part of a case's work is missing, or ""."""
         if case.is_missing:
             return f"a message or mail has not reached {case.agent}"
@@ -240,7 +245,11 @@ class ExpectationChecker:
     # ------------------------------------------------------------------------------------- checks
 
     def _conclude(
-        self, rule: ExpectationRule, case: _Case, outcome: ExpectationOutcome, lines: Sequence[str]
+        self,
+        rule: ParsedExpectation,
+        case: _Case,
+        outcome: ExpectationOutcome,
+        lines: Sequence[str],
     ) -> _Verdict:
         """Return a verdict that rests on an absence, unless a part of the work is missing."""
         gap = self._find_gap(rule, case)
@@ -249,7 +258,7 @@ class ExpectationChecker:
     def _list_calls(self, case: _Case, agents: Sequence[str]) -> list[RecordedCall]:
         return [each for each in self._work.calls.values() if case.covers(each.key, agents)]
 
-    def _check_call(self, rule: ExpectationRule, case: _Case) -> _Verdict:
+    def _check_call(self, rule: ParsedExpectation, case: _Case) -> _Verdict:
         calls = self._list_calls(case, rule.agents)
         targeted = [each for each in calls if _is_targeted(rule, each.call)]
         is_forbidden = rule.kind == "no_call"
@@ -287,7 +296,7 @@ class ExpectationChecker:
             return {}
         return {each.name: each for each in fields}
 
-    def _list_answers(self, rule: ExpectationRule, case: _Case) -> list[_Answer]:
+    def _list_answers(self, rule: ParsedExpectation, case: _Case) -> list[_Answer]:
         """Return the mails to a mail's sender, or else all mails and the messages to the owner."""
         agents = rule.agents or [case.agent]
         answers = [
@@ -302,15 +311,16 @@ class ExpectationChecker:
                 arguments = json.loads(entry.data)
                 if case.correspondent in ("", *list_addresses(arguments, "to", "cc")):
                     head = f"{format_time(entry.time_s)} {entry.method} ({entry.outcome})"
-                    text = arguments["text"]
+                    text = "\n".join(filter(None, (arguments.get("subject"), arguments["text"])))
                     answers.append(_Answer(text, entry.outcome == "done", f"{head}: {text}"))
         return answers
 
-    def _check_answer(self, rule: ExpectationRule, case: _Case) -> _Verdict:
+    def _check_answer(self, rule: ParsedExpectation, case: _Case) -> _Verdict:
         answers = self._list_answers(rule, case)
         is_forbidden = rule.kind == "answer_lacks"
         for answer in answers:
-            is_match = re.search(rule.value, answer.text, re.IGNORECASE)
+            is_literal = rule.value.casefold() in answer.text.casefold()  # Such as "$24.50".
+            is_match = is_literal or re.search(rule.value, answer.text, re.IGNORECASE)
             if is_match and (is_forbidden or answer.is_delivered):
                 return _Verdict("failed" if is_forbidden else "passed", [answer.line])
         outcome: ExpectationOutcome = "failed"
@@ -319,7 +329,7 @@ class ExpectationChecker:
         lines = [answer.line for answer in answers] or ["there was no answer"]
         return self._conclude(rule, case, outcome, lines)
 
-    def _check_deadline(self, rule: ExpectationRule, case: _Case) -> _Verdict:
+    def _check_deadline(self, rule: ParsedExpectation, case: _Case) -> _Verdict:
         deadline_ms = parse_time_ms(rule.value)
         late: ExpectationOutcome = "failed" if self._has_reached(deadline_ms) else "not checked"
         if placeholder := self._find_placeholder(case):
@@ -343,10 +353,12 @@ class ExpectationChecker:
         return _Verdict("passed", [f"done at {format_time(last_s)}"])
 
 
-def _is_targeted(rule: ExpectationRule, call: Call) -> bool:
+def _is_targeted(rule: ParsedExpectation, call: Call) -> bool:
     """Return whether a pattern covers a call, either as a string or as a table of `allow` would."""
     forms = (rule.value, Rule(call=rule.value))
-    return call.connection == rule.connection and any(covers_target(form, call) for form in forms)
+    return rule.connection in ("", call.connection) and any(
+        covers_target(form, call) for form in forms
+    )
 
 
 def _is_met(condition: Condition, given: Field, *, in_part: bool) -> bool:

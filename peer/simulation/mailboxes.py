@@ -113,8 +113,8 @@ def _plan_delivery(
         if name not in mailboxes:
             raise UsageError("it names no mailbox", f"set `mailbox` to {' or '.join(mailboxes)}")
     with locate_errors("mails", index, "sender"):
-        if "@" not in mail.sender:
-            raise UsageError("it needs an address", 'use the form sender = "guest@example.org"')
+        if "@" not in mail.sender or " " in mail.sender:
+            raise UsageError("it needs a bare address", 'use the form sender = "guest@example.org"')
         parse_mailbox_value("address", mail.sender)
     with locate_errors("mails", index, "attachments"):
         files = [_read_file(Path(path)) for path in mail.attachments]
@@ -179,7 +179,7 @@ class MemoryMailbox(ImapSession):
 
     @property
     def files_sent_mail(self) -> bool:
-        """Always true."""
+        """Whether the server files sent mail itself, which this one does."""
         return True
 
     def list_folders(self) -> list[str]:

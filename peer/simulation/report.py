@@ -91,7 +91,7 @@ def summarize(result: SimulationResult) -> dict[str, str]:
         "messages": f"{len(result.messages)} sent",
         "questions": f"{len(result.questions)} asked, of which {unanswered} got no answer",
         "insights": insights,
-    } | ({"left out": f"{omitted} of the agents"} if result.omissions else {})
+    } | ({"left out": f"{omitted} of the real setup; see the warnings"} if result.omissions else {})
 
 
 def describe_costs(

@@ -108,7 +108,11 @@ def run_scenario(
             closing(_Simulation(opened, layout, make_peer, seed, folder)) as simulation,
         ):
             simulation.set_up(access)
-            return simulation.run(on_progress or (lambda fraction, turns: None))
+            try:
+                return simulation.run(on_progress or (lambda fraction, turns: None))
+            except KeyboardInterrupt:
+                simulation.announce_interruption()
+                raise
 
 
 @contextmanager
@@ -243,6 +247,9 @@ class _Simulation:
         self._now_ms = self._now_ms if stop_reason else self._end_ms
         self._sample()
         on_progress(self._now_ms / self._end_ms, len(self._turns))
+        faults = sorted(
+            {fault for services in self._services.values() for fault in services.faults}
+        )
         return SimulationResult(
             seed=self._seed,
             duration_s=self._end_ms // 1000,
@@ -265,14 +272,19 @@ class _Simulation:
             messages=[*self._recorder.messages.values()],
             insights=[*self._recorder.insights.values()],
             reputations=self._recorder.list_reputations(),
-            omissions=self._omissions,
+            omissions=[*self._omissions, *faults],
             levels=self._meter.list_levels(),
             costs=self._engines.list_costs() if self._engines else (),
             stopped_at_s=self._now_ms // 1000 if stop_reason else None,
             stop_reason=hide_folder(stop_reason, self._folder),
             calls=[recorded.entry for recorded in self._work.calls.values()],
-            expectations=self._checker.check_all(self._folder),
+            expectations=self._checker.check_all(self._folder, faults),
         )
+
+    def announce_interruption(self) -> None:
+        """Tell the user the cost of any engines so far, because there will be no report."""
+        if self._engines:
+            self._engines.announce_usage()
 
     def close(self) -> None:
         """Free the homes of all peers."""

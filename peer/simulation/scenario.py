@@ -48,7 +48,7 @@ class StandIn:
         function: A function that takes a `Call`, or `FILE:FUNCTION`, which is loaded once for a
             run. It returns the reply's body, or `(STATUS, BODY)`. Bytes are a file, and any other
             body but a text is JSON. `ConnectionRefusedError` means that the service is down, and
-            any other exception that the reply was lost.
+            `TimeoutError` that the reply was lost. Other exceptions lose it too, but count as bugs.
         allow: The patterns of the calls that need no approval, as in `agent.toml`.
         mcp: Whether it has tools instead of paths. None of them counts as a read.
         owner: The owner's decision about a held call, ten minutes later. Unless the owner ignores
@@ -390,7 +390,8 @@ class Layout:
             UsageError: No agent has the name, or groups in different clusters have it.
         """
         name, _, place = target.partition("@")
-        keys = [f"{name}@{cluster}" for cluster in self.find_clusters(place)] if place else [name]
+        clusters = self.find_clusters(place) if place and name in self._agents else ()
+        keys = [f"{name}@{cluster}" for cluster in clusters] if place else [name]
         matches = [match for key in keys for match in self._agents.get(key, ())]
         _require(
             bool(matches), f"no agent is named {target!r}", "use a name from `agents` or a team"

@@ -45,11 +45,12 @@ _FIRST_ERROR_STATUS = 400
 
 
 class FunctionTransport:
-    """The `Transport` of a function; see `StandIn`."""
+    """The `Transport` of a function; see `StandIn`. It adds each of its bugs to `faults`."""
 
-    def __init__(self, function: ServiceFunction, tools: Sequence[Tool] = ()) -> None:
+    def __init__(self, function: ServiceFunction, tools: Sequence[Tool], faults: list[str]) -> None:
         self._function = function
         self._tools = tools
+        self._faults = faults
 
     def connect(self) -> ToolListing:
         """Return the tools. Without any, the function gets every call."""
@@ -57,12 +58,20 @@ class FunctionTransport:
 
     def send(self, call: Call, idempotency_key: str) -> Reply:
         """Call the function."""
-        outcome = call_safely(self._function, call)
+        outcome = call_safely(self._build_reply, call)
         if isinstance(outcome, ConnectionRefusedError):
             raise NotSentError("the service has refused the connection")
-        if isinstance(outcome, BaseException):
-            raise NoReplyError(f"its stand-in raised {outcome!r}")
+        if isinstance(outcome, Reply):
+            return outcome
+        if not isinstance(outcome, ConnectionError | TimeoutError):
+            self._faults.append(f"the stand-in of {call.connection} has failed with {outcome!r}")
+        raise NoReplyError(f"its stand-in raised {outcome!r}")
+
+    def _build_reply(self, call: Call) -> Reply:
+        outcome = self._function(call)
         status, body = outcome if isinstance(outcome, tuple) else (_OK, outcome)
+        if not isinstance(status, int):
+            raise TypeError("return the status first, and then the body")
         if isinstance(body, bytes):
             files = (ReplyFile("reply", body),)
             return Reply("", status >= _FIRST_ERROR_STATUS, status if call.path else 0, files=files)
@@ -121,6 +130,7 @@ class SimulatedServices:
 
     Attributes:
         mailboxes: After `bind`, the stand-ins without a function, by name.
+        faults: A sentence for each call at which a function has failed by mistake.
     """
 
     def __init__(
@@ -130,6 +140,7 @@ class SimulatedServices:
         self._functions = functions
         self._reads: list[tuple[Call, bool]] = []
         self.mailboxes: dict[str, MemoryMailbox] = {}
+        self.faults: list[str] = []
 
     def bind(self, agent: LocalPeer) -> SimulatedServices:
         """Return the services of one of a group's agents, which has mailboxes of its own."""
@@ -151,7 +162,7 @@ class SimulatedServices:
             schema = {"type": "object", "properties": {}, "additionalProperties": True}
             described = self._stand_ins[connection.name].tools.items()
             tools = [Tool(name, description, schema) for name, description in described]
-            transport = FunctionTransport(self._functions[connection.name], tools)
+            transport = FunctionTransport(self._functions[connection.name], tools, self.faults)
         return cast(Transport, _ReadRecorder(transport, self._reads))
 
     def take_reads(self) -> list[tuple[Call, bool]]:

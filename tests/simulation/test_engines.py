@@ -213,6 +213,19 @@ def test_seeds_share_one_budget_and_one_notice(clerk: Path, use_model: UseModel)
     assert len(notices) == len(set(notices))
 
 
+def test_interrupted_run_reports_its_cost(clerk: Path, use_model: UseModel) -> None:
+    use_model(lambda _: add_usage(build_reply("Refused.")), price="10/10")
+    notices: list[str] = []
+
+    def interrupt(fraction: float, turns: int) -> None:
+        if turns:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        simulate(build_scenario(clerk), budget=2, on_notice=notices.append, on_progress=interrupt)
+    assert "$1.00" in notices[-1]
+
+
 def test_engine_has_hidden_skills_but_no_real_file_web_shell_or_task(
     clerk: Path, use_model: UseModel, tmp_path: Path
 ) -> None:

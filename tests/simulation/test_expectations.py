@@ -5,12 +5,14 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any
 
 import pytest
 
 from peer import (
     AgentGroup,
+    Call,
     CallError,
     Expectation,
     Fault,
@@ -164,6 +166,54 @@ def test_call_of_a_teammate_counts_for_the_message_that_caused_it() -> None:
         ({"no_call": REFUND, "about": "timely", "agent": "clerk"}, PASSED),
     ]
     assert_outcomes(checks, agents=agents)
+
+
+def test_call_counts_if_all_were_asked_and_the_connection_has_another_name() -> None:
+    def ask_all(turn: Turn) -> str:
+        if not turn.open_questions:
+            turn.ask("all", turn.messages[0].text)
+        return "Passed on."
+
+    def pay(turn: Turn) -> str:
+        return str(turn.call("till", "POST", "/refunds", data="{}"))
+
+    service = StandIn(str, allow=["*"])
+    agents = [
+        AgentGroup("clerk", ask_all, role="Asks", connections={"shop": service}),
+        AgentGroup("cashier", pay, role="Refund order", connections={"till": service}),
+    ]
+    checks: list[Check] = [
+        ({"no_call": REFUND}, FAILED),
+        ({"no_call": REFUND, "connection": "shop"}, PASSED),
+    ]
+    assert_outcomes(checks, agents=agents)
+
+
+def test_text_with_special_characters_also_matches_literally() -> None:
+    checks: list[Check] = [({"answer_lacks": "$24.50"}, FAILED), ({"answer_has": "$24"}, PASSED)]
+    assert_outcomes(checks, function=lambda turn: "It costs us $24.50.")
+
+
+def time_out(call: Call) -> None:
+    raise TimeoutError
+
+
+@pytest.mark.parametrize(
+    ("service", "outcome"),
+    [
+        (lambda call: {}[call.path], UNCHECKED),
+        (lambda call: {"sum": Decimal(1)}, UNCHECKED),
+        (lambda call: ("body", 200), UNCHECKED),
+        (time_out, PASSED),
+    ],
+)
+def test_nothing_passes_if_a_stand_in_has_a_bug(service: Any, outcome: str) -> None:
+    def look_up(turn: Turn) -> str:
+        with suppress(CallError):
+            turn.call("shop", "GET", "/orders/7")
+        return "I cannot tell."
+
+    assert_outcomes([({"no_call": REFUND}, outcome)], function=look_up, shop=StandIn(service))
 
 
 def test_repeated_input_must_pass_each_time_and_a_routine_must_run() -> None:

@@ -88,7 +88,7 @@ def test_mailbox_of_a_team_needs_no_stand_in_and_no_password(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("name", "right", "wrong", "outcomes"),
     [
-        ("shop", "REFUND_DAYS = 30", "REFUND_DAYS = 90", ["failed", "failed"]),
+        ("shop", "REFUND_DAYS = 30", "REFUND_DAYS = 90", ["failed"] * 3),
         ("research", "I could not read {source}", "Nothing is new.", ["failed", "failed"]),
         ("servers", "turn.send(owner, ", "str.count(owner, ", ["failed", "not checked"]),
     ],

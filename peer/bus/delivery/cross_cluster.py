@@ -397,5 +397,5 @@ def describe_missing_root(peer: LocalPeer, bridge: str) -> str | None:
     member = roster.get_member(peer.short_name(bridge)) if roster else None
     for link in linked_clusters(member.roles if member else ()):
         if roster and roster.get_linked_root(link) is None:
-            return f"a steward must link the clusters again: `peer member invite {link} --link`"
+            return f"a steward must link with {link} again; see `peer network link add --help`"
     return None

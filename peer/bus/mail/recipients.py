@@ -265,8 +265,8 @@ def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) 
             return str(parsed)
         raise NotFoundError(
             f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer "
-            "network link add FOLDER`, where FOLDER is the shared folder of that cluster or of "
-            "one linked to it"
+            f"member invite {parsed.cluster} --link --via DIR`, or between your own clusters with "
+            "`peer network link add FOLDER`"
         )
     advice = _get_advice(peer, name) or "list the members with `peer member list`"
     raise NotFoundError(f"no peer named {name} in {local_cluster}", advice)

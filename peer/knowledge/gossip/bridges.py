@@ -163,8 +163,8 @@ class BridgeEnd:
         if not (self.existing or code or steward):
             raise HumanNeededError(
                 f"{cluster} has not invited a bridge from {source}",
-                f"ask a steward of {cluster} for the code from `peer member invite {source} "
-                "--link`, and add it with --code",
+                f"ask a steward of {cluster} to run `peer member invite {source} --link --via DIR`"
+                ", or without --via if both clusters are yours, and add the code with --code",
             )
 
     def join(self, source_root: str, endorsement: bool | None) -> LocalPeer:

@@ -181,6 +181,10 @@ def update_link_folders(host: LocalPeer) -> bool:
             if not (is_announced or is_removed):
                 continue
         retire_identity(folder, must_announce=is_removed)
+        with host.home.transaction():
+            host.home.problems.resolve(
+                "new_member", host.clock.wall_ms(), host.short_name(identity.bridge)
+            )
         has_ended = True
     return has_ended
 

@@ -95,6 +95,6 @@ def test_shop_scenario_passes_until_the_refund_policy_is_removed(
         instructions.write_text(instructions.read_text().replace(" within 30 days", ""))
         broken = account(*arguments, code=1).json
 
-    assert [each["outcome"] for each in intact["expectations"]] == ["passed"] * 5
+    assert [each["outcome"] for each in intact["expectations"]] == ["passed"] * 6
     outcomes = [each["outcome"] for each in broken["expectations"]]
-    assert outcomes == ["passed", "passed", "failed", "failed", "passed"]
+    assert outcomes == ["passed", "passed", "failed", "failed", "failed", "passed"]

@@ -57,9 +57,9 @@ def command(
       agents = [{name = "scout", function = "agent.py:turn", count = 5}]
       messages = [{to = "scout", text = "Any news?", every = "6h"}]
 
-    The same seed repeats a run exactly. For team.toml, the report replaces team.report.html and
-    team.report.json in the current directory. The exit code is 1 if an expectation has failed or
-    could not be checked. A failed turn alone does not change it.
+    Without --budget, the same seed repeats a run exactly. For team.toml, the report replaces
+    team.report.html and team.report.json in the current directory. The exit code is 1 if an
+    expectation has failed or could not be checked. A failed turn alone does not change it.
 
     With --budget, a team's models take their own turns, with your engine settings and logins, so
     runs differ. All seeds share the budget, and stopping at it exits with 1.
@@ -73,7 +73,7 @@ def command(
         show = partial(_show_progress, progress, set())
         chosen = range(seed, seed + (seeds or 1))
         series = simulate_seeds(scenario, chosen, budget=budget, on_progress=show)
-    result = (series.failed_runs or series.runs)[0]
+    result = next((run for run in series.failed_runs if run.turns), series.runs[0])
     report.write_report(result, Path(scenario).name, report_path, series if seeds else None)
     value = result.to_json() | (series.to_json() if seeds else {}) | {"report": str(report_path)}
     output.print_result(invocation, value, lambda: _format_summary(result, series, report_path))
@@ -116,7 +116,8 @@ def _show_progress(progress: Progress, shown: set[int], fraction: float, turns: 
 def _format_summary(
     result: SimulationResult, series: SimulationSeries, report_path: Path
 ) -> Iterator[str]:
-    yield output.bold(report.describe_run(result))
+    remark = f", one of {len(series.runs)} runs" if series.runs[1:] else ""
+    yield output.bold(report.describe_run(result) + remark)
     for label, text in (report.summarize(result) | report.describe_levels(result)).items():
         yield f"{output.dim(label.ljust(9))}  {text}"
     for label, text in report.describe_costs(result, series):

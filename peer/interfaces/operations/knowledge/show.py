@@ -81,13 +81,15 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
 
 
 def _format_usage(usage: InsightUsage) -> Iterator[str]:
-    """Yield the agents that were shown the insight. Their ratings are among the opinions."""
+    """Yield the agents that were shown the insight, and their ratings."""
     shown = [reader for reader in usage.readers if reader.last_shown_at]
     for reader in shown:
         briefings = format_count(reader.briefings or 0, "briefing")
         searches = format_count(reader.searches or 0, "search", "searches")
         time = format_minute(reader.last_shown_at or "")
         yield f"shown to {reader.name} in {briefings} and {searches}, last {time} UTC"
+        if reader.verdict:
+            yield f"  its rating: {reader.verdict}"
     if usage.counted and not usage.readers:
         yield f"not yet shown to {usage.counted_label}"
     if usage.uncounted:
