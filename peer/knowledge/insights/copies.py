@@ -3,7 +3,8 @@
 Such a *copy* names its sources in `derived_from`. It is withdrawn with them, reaches no reader from
 which they are withheld, and earns its author no score.
 
-A wrong match could hide a correction, so every doubtful text counts as a statement of its own.
+A wrong match could hide a correction, so every doubtful text counts as a statement of its own. A
+copy that adds a word at either end is shown beside its source, because it may say "... is over".
 """
 
 from __future__ import annotations
@@ -72,7 +73,8 @@ def _list_sources(node: KnowledgeNode) -> tuple[str, ...]:
 def is_copy(text: str, source: str) -> bool:
     """Return whether a text repeats a source, perhaps shortened, reordered or with a few additions.
 
-    A new number, a negation or a word in the place of another makes it a different statement.
+    A new number, a negation, a word in the place of another or one between two of the source's
+    words makes it a different statement.
     """
     if text.split() == source.split():
         return True
@@ -94,12 +96,19 @@ def is_copy(text: str, source: str) -> bool:
     )
     if names - shared and _select_content(old) - shared:
         return False
+    return not _changes_meaning(old, new)
+
+
+def _changes_meaning(old: Sequence[str], new: Sequence[str]) -> bool:
+    """Return whether a text replaces a word of its source, or inserts one between two of them."""
     changes = SequenceMatcher(a=old, b=new, autojunk=False).get_opcodes()
-    return not any(
-        {*old[start:end]} - _FILLERS and {*new[first:last]} - _FILLERS
-        for change, start, end, first, last in changes
-        if change == "replace"
-    )
+    for change, start, end, first, last in changes:
+        added = {*new[first:last]} - _FILLERS
+        if change == "replace" and added and {*old[start:end]} - _FILLERS:
+            return True
+        if change == "insert" and added - {*old} and first > 0 and last < len(new):
+            return True
+    return False
 
 
 def _split_terms(text: str) -> list[str]:

@@ -25,7 +25,7 @@ from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, KnowledgeIndex
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
 from soma_protocol.relay import cluster_of
-from soma_protocol.words import split_query
+from soma_protocol.words import split_query, split_words
 
 HYBRID_TEXT_WEIGHT = 0.5
 QUESTION_WEIGHT = 0.6  # A question repeats a query's words, but states nothing.
@@ -332,7 +332,7 @@ def protect_reserved(hits: Sequence[SearchHit]) -> list[SearchHit]:
 
 
 def _merge_copies(hits: Sequence[SearchHit]) -> list[SearchHit]:
-    """Let a source stand for each copy that has no further word of the query (KNOW-113)."""
+    """Let a source stand for each copy that adds no word to it (KNOW-113)."""
     merged = {hit.node.id: hit for hit in hits}
     for hit in hits:
         body = hit.node.item.body
@@ -342,11 +342,16 @@ def _merge_copies(hits: Sequence[SearchHit]) -> list[SearchHit]:
                 source
                 and source.belief.state == hit.belief.state
                 and {*hit.words} <= {*source.words}
+                and _collect_words(hit) <= _collect_words(source)
             ):
                 copy = merged.pop(hit.node.id)
                 merged[source_id] = replace(source, copies=(*source.copies, *copy.nodes))
                 break
     return list(merged.values())
+
+
+def _collect_words(hit: SearchHit) -> set[str]:
+    return {word.text for word in split_words(hit.node.text, keep_stop_words=True)}
 
 
 def merge_equal_texts(hits: Sequence[SearchHit], reader: str) -> list[SearchHit]:

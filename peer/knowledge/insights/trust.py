@@ -109,11 +109,16 @@ def _inherit_objections(
     sources = [*peer.home.nodes.get_many({*chain(*source_ids.values())}).values()]
     objections = find_objections(sources)
     approved_ids = list_approved_ids(peer, [node for node in nodes if node.id in source_ids])
+    # An author who disputes a source has not meant to repeat it.
+    opinions = peer.home[KnowledgeStore].list_opinions_on([*objections])
+    disputes = {(entry.witness, entry.target) for entry in opinions if not entry.is_positive}
+    authors = {node.id: node.author for node in nodes}
     return {
         copy_id: objections[source_id]
         for copy_id, ids in source_ids.items()
         for source_id in ids
         if source_id in objections and copy_id not in approved_ids
+        if (authors[copy_id], source_id) not in disputes
     }
 
 

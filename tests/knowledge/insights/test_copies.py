@@ -45,6 +45,8 @@ def test_shortened_reordered_or_extended_text_is_a_copy(text: str) -> None:
         ("The unit price of the Cedar valve is 120 euros.", PRICE),
         ("Cedar valve: unit price 120 euros", PRICE),
         ("The Birch valve leaks.", PRICE),
+        ("Acme stopped delivering valves on Mondays.", "Acme delivers valves on Mondays."),
+        ("Acme delivers valves only on Mondays.", "Acme delivers valves on Mondays."),
         ("Birch valves stick in frost.", "Birch valves do not stick in frost."),
         ("The Birch valve sticks below -4 degrees.", "The Birch valve sticks below 4 degrees."),
         ("Birch charges 3 and Cedar 5 euros.", "Birch charges 5 and Cedar 3 euros."),
@@ -91,6 +93,19 @@ def get_sources(team: LinkedTeam, insight_id: str) -> tuple[str, ...]:
 
 
 @pytest.mark.costly
+@pytest.mark.parametrize("is_disputed", [False, True])
+def test_text_that_adds_words_is_shown_beside_its_source(is_disputed: bool) -> None:
+    """KNOW-113."""
+    team = LinkedTeam("pia")
+    source_id = team.publish("pia", "The trouble with the Kalomi valve that sticks")
+    update_id = share(team, "ada", "The trouble with the Kalomi valve that sticks is over")
+    assert get_sources(team, update_id) == (source_id,)
+    if is_disputed:
+        team.take_turn("ada", QUESTION, lambda turn: turn.rate(source_id, "wrong", "It is over."))
+    assert update_id in list_shown(team, "ben")
+
+
+@pytest.mark.costly
 @pytest.mark.parametrize("withdrawal", ["correction", "retraction", "erasure"])
 def test_copies_of_any_depth_end_with_their_source(withdrawal: str) -> None:
     """KNOW-113."""
@@ -99,7 +114,7 @@ def test_copies_of_any_depth_end_with_their_source(withdrawal: str) -> None:
     copy_id = share(team, "ada", COPY)
     second_id = share(team, "ben", f"{COPY} Beware.", request="Is there a note on Kalomi?")
     assert get_sources(team, copy_id) == get_sources(team, second_id)[:1] == (source_id,)
-    assert list_shown(team, "ben") == [source_id]
+    assert {source_id, copy_id} <= {*list_shown(team, "ben")}
     expected = []
     if withdrawal == "correction":
         expected = [team.publish("pia", Insight(text=CORRECTION, supersedes=(source_id,)))]
