@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Insight
 
 MAX_DESCRIPTION_CHARS = 400  # The keywords of a piece of work come from the start of its text.
+MAX_SHOWN_CHARS = 800  # Of an insight in a briefing.
 # The cosine from which a text matches by meaning alone. In SQuAD's development set, fewer than one
 # in 1,000 unrelated pairs without a common word reach it. See `benchmarks.recall`.
 MIN_SIMILARITY = 0.4

@@ -220,9 +220,11 @@ def join_network(
         _check_name_available(home, network.identity.share, share, roster, name, roster.network)
     # A peer that is left behind could become the default of the user's commands.
     require_writable_folder(network.identity.share, name)
-    identity, folder = ensure_identity(home, network, entropy, for_link=for_link)
-    signer = keys.load_key(folder)
+    folder = get_identity_dir(home, "peers", network.identity.address, network.identity.network)
+    signer = _ensure_key(folder, entropy)
     with closing(create_database(folder, network, clock, entropy)) as database:
+        # The identity comes last, so that a kill never leaves a peer without its database.
+        identity, _ = ensure_identity(home, network, entropy, for_link=for_link)
         has_ticked = database.state.get(state_keys.TICK) > 0
         register_peer(identity, database, share, signer, clock, keys.load_next_key(folder))
         if rekey or is_joining(folder):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 MAX_GUIDE_LINES = 60
 # Lower this when the number falls. Prefer a module that extensions already use to raising it.
-MAX_IMPORTED_CORE_MODULES = 266
+MAX_IMPORTED_CORE_MODULES = 267
 TABLE_DEFINITION = re.compile(r"CREATE (?:VIRTUAL )?TABLE IF NOT EXISTS (\w+)")
 TABLE_USE = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)")
 REFERENCE = re.compile(r"[\w.]+:\w+")

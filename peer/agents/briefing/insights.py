@@ -15,9 +15,8 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
-from peer.knowledge.hooks import open_similarity
+from peer.knowledge.hooks import MAX_SHOWN_CHARS, open_similarity
 from peer.knowledge.insights import relevance
-from peer.knowledge.insights.candidates import MAX_SHOWN_CHARS
 from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input

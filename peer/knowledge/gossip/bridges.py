@@ -26,6 +26,7 @@ from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import LinkedCluster, Member, MemberKey, Roster
+from soma_protocol.records import replace
 from soma_protocol.signing import root_fingerprint
 
 OpenSteward = Callable[[], AbstractContextManager[SigningSession]]
@@ -182,6 +183,8 @@ class BridgeEnd:
         with self._steward() as signing:
             peer = self._open(self.existing or self._choose_identity(signing))
             key = MemberKey(key=peer.signer.key, encryption=derive_decryption_key(peer.signer).key)
+            if host.identity.cluster == self.cluster and peer.name != host.name:
+                key = replace(key, host=host.name)  # The machine's revocation includes the bridge.
             bridge = Member(name=peer.name, keys=(key,))
             link_cluster(signing, bridge, self._source, source_root, endorsement)
         refresh_documents(peer)

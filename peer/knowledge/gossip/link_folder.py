@@ -48,6 +48,7 @@ from peer.membership.stewards.admission import check_same_root, make_link_role
 from peer.membership.stewards.create_network import (
     build_first_root,
     create_empty_share,
+    find_marker,
     initialize_share,
 )
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
@@ -119,6 +120,7 @@ def invite_partner(
         link=partner,
         requires_endorsement=requires_endorsement,
         admitter=host.name,
+        host=host.name,
     )
     # The identity comes last, so that a tick never finds one without its ticket.
     identity = replace(identity, bridge=host.full_address(name))
@@ -319,6 +321,8 @@ def _check_location(home: str, location: str) -> None:
 def _prepare_location(location: str) -> None:
     """Create the directory of a new link folder, which may hold earlier ones and hidden files."""
     if is_url(location):
+        if find_marker(location) is not None:
+            raise UsageError(f"{location} has been used before", "choose an empty repository")
         return
     try:
         with suppress(FileExistsError):

@@ -1,9 +1,9 @@
 """Complete a link whose invitation was accepted, and end a link from either side (LINK-162).
 
 A steward's removal revokes the cluster's bridge, which replaces the cluster key. The bridge's other
-identity then leaves, and its last heartbeat tells the other side. Through a link folder, that
-side's bridge leaves its own cluster in turn, which needs no steward and closes the link for every
-member (`list_ended_links`).
+identity then leaves, and its last heartbeat tells the other side. That side's bridge then
+leaves its own cluster in turn, which needs no steward and closes the link for every member
+(`list_ended_links`).
 
 Each step follows from the rosters and the heartbeats, so the next tick resumes after a kill.
 """
@@ -25,7 +25,12 @@ from peer.home.storage.paths import (
     list_identities,
     read_identity,
 )
-from peer.knowledge.gossip.link import add_deadline, find_partner_bridge, has_partner_left
+from peer.knowledge.gossip.link import (
+    add_deadline,
+    find_partner_bridge,
+    has_partner_left,
+    refresh_linked_documents,
+)
 from peer.knowledge.gossip.status import list_source_clusters, open_link_peers
 from peer.membership.admitter import admit_joiners
 from peer.membership.join import leave_network, redeem_ticket, verify_network
@@ -35,7 +40,11 @@ from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from peer.platform.deletion import delete_tree
 from peer.trust.governance.authorization import get_authorization, list_ended_links
-from peer.trust.governance.home_peers import is_bridge_name, list_link_folder_peers
+from peer.trust.governance.home_peers import (
+    is_bridge_name,
+    list_bridge_folders,
+    list_link_folder_peers,
+)
 from peer.trust.governance.refresh import refresh_documents, verify_marker
 from peer.trust.governance.ticket_codes import parse_code
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
@@ -158,8 +167,8 @@ def _announce_departure(folder: str) -> bool:
     return False
 
 
-def update_link_folders(host: LocalPeer) -> bool:
-    """Complete or end each link that a user's machine has through a link folder.
+def advance_links(host: LocalPeer) -> bool:
+    """Complete the links of a user's machine, and end those that either side has removed.
 
     Returns:
         Whether a link has ended.
@@ -174,19 +183,55 @@ def update_link_folders(host: LocalPeer) -> bool:
             with closing((peer := open_peer(folder, identity, clock=host.clock)).home):
                 if _advance_link(host, add_deadline(peer)):
                     continue
-        home = get_home_root(folder)
-        bridge_folder = get_identity_dir(home, "peers", identity.bridge, host.identity.network)
-        if os.path.exists(os.path.join(bridge_folder, "identity.json")):
-            is_announced = retire_identity(bridge_folder, must_announce=not is_removed)
-            if not (is_announced or is_removed):
-                continue
-        retire_identity(folder, must_announce=is_removed)
-        with host.home.transaction():
-            host.home.problems.resolve(
-                "new_member", host.clock.wall_ms(), host.short_name(identity.bridge)
-            )
-        has_ended = True
+        has_ended |= end_folder_link(host, folder, identity, is_removed=is_removed)
+    for folder in list_bridge_folders(host, include_remote=True):
+        has_ended |= _end_revoked_direct_link(host, folder)
     return has_ended
+
+
+def end_folder_link(host: LocalPeer, folder: str, identity: Identity, *, is_removed: bool) -> bool:
+    """Retire both identities of a bridge to a link folder, and return False if that has to wait.
+
+    Args:
+        host: The user's peer.
+        folder: The directory of the identity in the link folder.
+        identity: That identity.
+        is_removed: Whether the partner has yet to learn of the end. Otherwise the own cluster has.
+    """
+    home = get_home_root(folder)
+    bridge_folder = get_identity_dir(home, "peers", identity.bridge, host.identity.network)
+    if os.path.exists(os.path.join(bridge_folder, "identity.json")):
+        is_announced = retire_identity(bridge_folder, must_announce=not is_removed)
+        if not (is_announced or is_removed):
+            return False
+    retire_identity(folder, must_announce=is_removed)
+    with host.home.transaction():
+        name = host.short_name(identity.bridge)
+        host.home.problems.resolve("new_member", host.clock.wall_ms(), name)
+    return True
+
+
+def _end_revoked_direct_link(host: LocalPeer, folder: str) -> bool:
+    """Retire a direct bridge if the other cluster has removed its link, and return whether so."""
+    if not os.path.exists(os.path.join(folder, "identity.json")):
+        return False
+    identity, local = read_identity(folder), host.identity.cluster
+    if identity.partner or identity.cluster == local:
+        return False
+    with closing((peer := open_peer(folder, identity, clock=host.clock)).home):
+        member = get_authorization(peer).find_member(peer.name)
+        if member is None or member.active:
+            return False
+        with suppress(ShareError):  # The roster without the link follows the revocation.
+            refresh_linked_documents(peer)
+        roster = get_authorization(peer).roster
+    if roster is None or roster.get_linked_root(local) is not None:
+        return False
+    for near_folder, _ in list_far_ends(get_home_root(folder), identity.cluster, local):
+        if not retire_identity(near_folder, must_announce=True):
+            return False
+    retire_identity(folder, must_announce=False)
+    return True
 
 
 def _is_removed(host: LocalPeer, identity: Identity) -> bool:

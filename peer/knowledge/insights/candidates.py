@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from peer.home.storage.nodes import KnowledgeNode, extract_index_text
 from peer.home.text import one_line
+from peer.knowledge.hooks import MAX_SHOWN_CHARS
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL, KnowledgeIndex, NodeFilter
 from peer.knowledge.storage.tokenizer import stem_words
@@ -28,7 +29,6 @@ from soma_protocol.relay import cluster_of
 from soma_protocol.reputation import RANK_OFFSET
 from soma_protocol.words import expand_for_index
 
-MAX_SHOWN_CHARS = 800  # Of an insight in a briefing.
 _UNSEEN_WORD_WEIGHT = 0.25
 _BM25_K1 = 0.9
 _BM25_B = 0.4

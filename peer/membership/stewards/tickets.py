@@ -56,6 +56,7 @@ def issue_ticket(
     requires_endorsement: bool = False,
     pool: PoolTerms | None = None,
     admitter: str | None = None,
+    host: str | None = None,
 ) -> TicketCode:
     """Sign a roster with a new ticket, and return its code. It replaces an unused invitation.
 
@@ -70,6 +71,7 @@ def issue_ticket(
         requires_endorsement: Whether that cluster's insights reach agents only once endorsed.
         pool: For a pool, its terms. The code then includes the location of the shared folder.
         admitter: The member that admits a machine or bridge, by default one in the steward's home.
+        host: For a bridge, the machine that will run it, and whose revocation then includes it.
 
     Raises:
         UsageError: A name is invalid or taken, no member can admit, or too many tickets are open.
@@ -114,6 +116,7 @@ def issue_ticket(
                 purpose="bridge" if link else "machine",
                 roles=(make_link_role(link, draft.cluster),) if link else changed[name].roles,
                 requires_endorsement=requires_endorsement or None,
+                host=host,
             )
         tickets = sorted((*(draft.tickets or ()), ticket), key=lambda entry: entry.name)
         # A former holder of the name stays listed, with its revoked keys marked as compromised.

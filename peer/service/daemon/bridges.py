@@ -20,7 +20,7 @@ from peer.service.daemon.watcher import FolderScanner
 from peer.service.tick.hosted_bridges import open_bridge, update_links
 from peer.service.tick.runner import run_monitored_tick
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import list_bridge_folders, list_link_folder_peers
+from peer.trust.governance.home_peers import list_bridge_folders
 from soma_protocol.errors import SomaError
 from soma_registry.batch import get_batching
 
@@ -87,7 +87,9 @@ class HostedBridges:
         started_ms = clock.monotonic_ms()
         if started_ms < self._next_poll_ms:
             return
-        if started_ms >= self._next_update_ms and list_link_folder_peers(self._host):
+        if started_ms >= self._next_update_ms and list_bridge_folders(
+            self._host, include_remote=True
+        ):
             with suppress(SomaError):  # The host's own tick reports an outage.
                 update_links(self._host)
             self._next_update_ms = clock.monotonic_ms() + LINK_UPDATE_INTERVAL_MS

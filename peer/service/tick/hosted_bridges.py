@@ -9,7 +9,7 @@ from peer.home import lock
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import read_identity
 from peer.home.tick_report import TickReport
-from peer.knowledge.gossip.link_lifecycle import update_link_folders
+from peer.knowledge.gossip.link_lifecycle import advance_links
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.tick.receiving import fetch_presence
 from peer.service.tick.runner import announce_next_tick, run_monitored_tick
@@ -27,9 +27,9 @@ def open_bridge(host: LocalPeer, folder: str) -> LocalPeer:
 
 
 def update_links(host: LocalPeer) -> list[str]:
-    """Complete or end the links that go through link folders, and return any problems."""
+    """Complete or end a machine's links, and return any problems."""
     try:
-        if update_link_folders(host):
+        if advance_links(host):
             fetch_presence(host)  # The host shows at once that a bridge has left.
     except ShareError:
         raise

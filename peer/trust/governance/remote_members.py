@@ -36,6 +36,7 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.governance.tickets import parse_admission
+from soma_protocol.relay import linked_clusters
 from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
@@ -239,6 +240,15 @@ def track_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:
         state.put(
             state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{peer.short_name(bridge)} {state.age_days}"
         )
+
+
+def fetch_missing_rosters(peer: LocalPeer) -> None:
+    """Fetch the roster of each directly linked cluster from its bridges, unless it is stored."""
+    roster = get_authorization(peer).roster
+    for member in roster.members if roster else ():
+        for cluster in linked_clusters(member.roles) if member.active else ():
+            if get_remote_roster(peer, cluster) is None:
+                fetch_remote_roster(peer, cluster, member.name)
 
 
 def fetch_remote_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:

@@ -354,7 +354,7 @@ KeyState = Literal["active", "retired", "compromised"]
 class MemberKey:
     """A member's signing key, its state, and the matching X25519 `encryption` key if known.
 
-    `host` names the machine on which an agent has left this key when it moved.
+    `host` names the machine that has a bridge's key, or on which an agent has left one in a move.
     """
 
     key: Key
@@ -442,6 +442,7 @@ class Ticket:
         admitter_key: The key with which it signs that decision.
         admitter_epoch: The epoch in which it may decide. In a later one, it may have forgotten.
         requires_endorsement: For a bridge, see `LinkedCluster`.
+        host: For a bridge, the machine that will run it, if that is known. See `MemberKey`.
         pool: For a pool, its limits.
     """
 
@@ -454,6 +455,7 @@ class Ticket:
     admitter_key: Key | None = None
     admitter_epoch: Epoch | None = None
     requires_endorsement: bool | None = None
+    host: PeerName | None = None
     pool: PoolTerms | None = None
 
     @property

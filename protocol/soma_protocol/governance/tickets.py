@@ -138,8 +138,9 @@ def apply_admissions(roster: Roster, admissions: Collection[Admission], trust: T
             and get_admitter_state(ticket, roster, trust) == "active"
             and not uses[0].joiner.conflicts_with_link(ticket, roster)
         )
+        state: KeyState = "active" if is_valid else "compromised"
         keys = [
-            MemberKey(key=key, state="active" if is_valid else "compromised", encryption=encryption)
+            MemberKey(key=key, state=state, encryption=encryption, host=ticket.host)
             for key, encryption in dict(pairs).items()
             if key not in listed_keys
         ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -344,3 +345,33 @@ def test_removal_of_a_direct_link_keeps_later_insights_from_its_machine(
     plant.run(["tick", "--all"])
     assert not holds(plant, "CANARY")
     assert not list_open(lab, "kay")
+    tick_machines(plant)
+    assert not list_open(plant, "manager")
+    assert list_addresses(plant) == ["manager@plant"]
+
+
+@pytest.mark.parametrize("is_inviter", [True, False])
+def test_revocation_of_a_machine_includes_its_bridge(
+    lab: Machine, plant: Machine, between: Path, is_inviter: bool
+) -> None:
+    """LINK-163, FORMAT-248."""
+    link_via_folder(*((lab, plant) if is_inviter else (plant, lab)), between)
+    assert lab("member", "revoke", "kay@lab", "--json").json["agents"] == ["plant"]
+
+
+def test_machine_that_leaves_ends_its_link(lab: Machine, plant: Machine, between: Path) -> None:
+    link_via_folder(lab, plant, between)
+    assert lab("member", "leave", "--json").json["warnings"]
+    tick_machines(plant)
+    assert list_addresses(lab) == ["kay@lab"]
+    assert [end["has_ended"] for end in list_links(plant)] == [True]
+
+
+def test_repeated_removal_gives_up_a_deleted_folder(
+    lab: Machine, plant: Machine, between: Path
+) -> None:
+    link_via_folder(lab, plant, between)
+    shutil.rmtree(between)
+    for count in (2, 1):
+        lab("network", "link", "remove", "plant")
+        assert len(list_addresses(lab)) == count

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 from pathlib import Path
 
@@ -86,12 +85,13 @@ def test_link_disappears_after_stewards_of_both_clusters_remove_it(
     lab("network", "link", "remove", "plnt", code=3)
     assert lab("network", "link", "remove", "plant", "--json").json["bridges"] == ["gate"]
     lab("network", "link", "remove", "plant", code=3)
-    (remaining,) = lab("network", "show", "--json").json["links"]
-    assert (remaining["cluster"], remaining["active"]) == ("plant", False)
-    plant("network", "link", "remove", "lab.eu")
-    (leave,) = re.findall("peer (member leave .*)", lab("network", "show").stdout)
     assert lab("network", "show", "--json").json["links"] == []
-    lab(*leave.split())
+    plant("tick")
+    assert [link["has_ended"] for link in plant("network", "show", "--json").json["links"]] == [
+        True
+    ]
+    plant("network", "link", "remove", "lab.eu")
+    assert plant("network", "show", "--json").json["links"] == []
     assert "leave" not in lab("network", "show").stdout
 
 

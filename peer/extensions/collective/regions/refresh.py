@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.bus.delivery.cross_cluster import refresh_remote_roster
-from peer.bus.mail.exports import list_linked_clusters
 from peer.extensions.collective.summaries import fetch_summaries
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.receiving import fetch_presence
-from peer.trust.governance.remote_members import get_remote_roster
+from peer.trust.governance.remote_members import fetch_missing_rosters
 from soma_protocol.errors import HomeError, ShareError
 
 
@@ -23,13 +21,6 @@ def refresh_summaries(peer: LocalPeer) -> bool:
         with lock.try_acquire_briefly(peer.folder) as acquired:
             if acquired:
                 fetch_summaries(peer, retry=True)
-                _fetch_missing_rosters(peer)
+                fetch_missing_rosters(peer)
                 return True
     return False
-
-
-def _fetch_missing_rosters(peer: LocalPeer) -> None:
-    """Fetch the rosters of the linked clusters that have sent no summary, to learn their roots."""
-    for cluster in list_linked_clusters(peer):
-        if get_remote_roster(peer, cluster) is None:
-            refresh_remote_roster(peer, f"@{cluster}")

@@ -20,7 +20,7 @@ from peer.extensions.search.vectors import NodeVector, VectorStore
 from peer.home.storage import Home
 from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
 from peer.home.text import one_line
-from peer.knowledge.insights.candidates import MAX_SHOWN_CHARS
+from peer.knowledge.hooks import MAX_SHOWN_CHARS
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from soma_protocol import canonical
 

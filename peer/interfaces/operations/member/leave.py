@@ -9,10 +9,12 @@ from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
+from peer.knowledge.gossip.link_lifecycle import end_folder_link
 from peer.membership.join import leave_network, require_no_agents
 from peer.platform.shell import quote_argument
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.install import remove_schedule
+from peer.trust.governance.home_peers import list_link_folder_peers
 from soma_protocol.errors import SomaError
 
 
@@ -31,8 +33,12 @@ def leave(peer: LocalPeer) -> Result[Row]:
     extensions = list_hooks(ServiceHooks)
     for hooks in extensions:
         hooks.prepare_departure(peer)
+    links = list_link_folder_peers(peer)
+    for link_folder, identity in links:
+        end_folder_link(peer, link_folder, identity, is_removed=True)
     seq = leave_network(peer)
     warnings = [text for hooks in extensions for text in hooks.list_departure_warnings(peer)]
+    warnings += [f"the link with {identity.partner} has ended" for _, identity in links]
     with suppress(SomaError):  # The job skips a peer that has left.
         remove_schedule(folder)
     value = {"peer": peer.name, "seq": seq, "state": "left", "warnings": warnings}

@@ -32,6 +32,7 @@ from peer.trust.policy import list_sibling_machines
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.governance.documents import REVOCATION, ROSTER, Revocation, Roster
 from soma_protocol.names import describe_scope, get_worker_pool
+from soma_protocol.relay import linked_clusters
 
 
 @operation(
@@ -79,6 +80,11 @@ def revoke(
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope) if scope else default_scope
     agents = list_hosted_agents(signing, keys, resolved_scope)
+    roster = load_admitted_roster(signing)
+    is_machine = any(
+        not (member.host or linked_clusters(member.roles)) and any(map(member.get_key_state, keys))
+        for member in roster.members
+    )
     gaps = _receive_pending(signing.home)  # Files that a revoked key has signed are refused.
     kept_until = None
     if machine := _find_owned_machine(signing, subject, keys):
@@ -114,7 +120,12 @@ def revoke(
     )
     lines = [
         summary,
-        *(f"its agent {agent.name} is revoked too" for agent in agents if agent.active),
+        *(
+            f"its {'agent' if agent.host else 'bridge'} {agent.name} is revoked too"
+            for agent in agents
+            if agent.active
+        ),
+        *(_warn_of_bridges(signing) if is_machine else ()),
         *_format_reverted_orders(before, after),
     ]
     if is_steward:
@@ -128,6 +139,13 @@ def revoke(
     )
     lines += _describe_kept(subject, kept_until, is_stolen=stolen is not None)
     return Result(value, [*lines, *_describe_exposure(signing, after)], gaps)
+
+
+def _warn_of_bridges(signing: SigningSession) -> Iterator[str]:
+    """Yield a warning for each bridge that has joined by a code, whose machine is unknown."""
+    for member in load_admitted_roster(signing).members:
+        if member.active and linked_clusters(member.roles) and not member.keys[-1].host:
+            yield f"if it ran the bridge {member.name}, run `peer member revoke {member.name}` too"
 
 
 def _describe_kept(subject: str, kept_until: int | None, *, is_stolen: bool) -> Iterator[str]:

@@ -11,7 +11,7 @@ import pytest
 
 from peer import CallError, Turn
 from peer.agents.connections.doubt import begin_doubt
-from peer.agents.connections.mailbox import account, imap, sending
+from peer.agents.connections.mailbox import account, imap, transport
 from peer.agents.connections.mailbox.smtp import submit_mail
 from peer.agents.definition.config import Condition, OAuthClient, Rule, load_agent_config
 from peer.agents.requests.tree import trace_request
@@ -142,7 +142,7 @@ def test_approved_mail_waits_for_a_server_that_is_down(desk, monkeypatch, server
             desk.servers.stop_imap()
         else:
             patch.setattr(
-                sending, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
+                transport, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
             )
         desk.approve()
         desk.run(3, DAY_MS)
@@ -376,7 +376,7 @@ def test_draft_replaces_only_the_agents_unedited_one(desk: MailDesk) -> None:
 def test_rule_counts_the_mails_that_wait_for_their_server(desk: MailDesk, monkeypatch) -> None:
     desk.define(Rule(call=REPLY_RULE.call, per_day=1))
     monkeypatch.setattr(
-        sending, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
+        transport, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
     )
     desk.act = reply
     desk.deliver("Hello.")
@@ -392,7 +392,7 @@ def test_queued_reply_is_held_for_newer_mail_that_the_agent_has_seen(desk, monke
     first = desk.deliver("Book May for me.")
     with monkeypatch.context() as patch:
         patch.setattr(
-            sending, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
+            transport, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
         )
         desk.run()
         desk.act = lambda _: "NO_REPLY"

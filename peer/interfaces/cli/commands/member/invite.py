@@ -215,8 +215,7 @@ def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> I
     """Yield what an invited peer will be able to do and read."""
     name = issued.code.name
     if cluster:
-        yield "That machine will be a member with your cluster key. It can read ALL your"
-        yield "insights, also those with the topic `local` and those that are not exported."
+        yield "That machine will get your cluster key, and can read even unexported insights."
         yield f"If it is not yours, do not send this. Run `peer member revoke {name}`,"
         yield "and invite again with --via DIR, a new folder that holds only what crosses."
         return

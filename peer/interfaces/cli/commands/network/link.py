@@ -222,30 +222,39 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
     for far_folder, far_end in far_ends:
         if steward := _find_steward(invocation, far_end.share, passphrase_file, rings):
             with steward() as signing:
-                link_lifecycle.remove_link(signing, local.cluster)
+                # The other side controls that path, which may now lead to a third cluster.
+                other = signing.identity
+                if (other.network, other.cluster) == (far_end.network, far_end.cluster):
+                    link_lifecycle.remove_link(signing, local.cluster)
         if os.path.exists(far_folder):
-            hints += _retire_far_end(far_folder, far_end)
+            may_wait = bool(far_end.partner and removal.bridges)
+            hints += _retire_far_end(far_folder, far_end, may_wait=may_wait)
     if not (removal.bridges or far_ends):
         raise NotFoundError(
             f"{local.cluster} has no link with {cluster}; run `peer network show` to list its links"
         )
     if removal.revoked and not far_ends:
         hints.append(f"if {cluster} has access to your shared folder, remove that too")
+    hints.append(f"{cluster} keeps its copies; no erasure or correction reaches them any more")
     value = {"cluster": cluster, "bridges": removal.bridges, "revoked": removal.revoked}
     summary = f"forwarding between {cluster} and {local.cluster} is no longer allowed"
     hints += format_unused_bridges(list_unused_bridges(invocation.home))
     output.print_committed(invocation, value, lambda: [summary, *hints])
 
 
-def _retire_far_end(folder: str, identity: Identity) -> Iterator[str]:
-    """Remove the other identity of a former bridge, and yield what the other side will learn."""
+def _retire_far_end(folder: str, identity: Identity, *, may_wait: bool) -> Iterator[str]:
+    """Remove the other identity of a former bridge, and yield the effect on the other side.
+
+    With `may_wait`, the identity stays until its shared folder is available.
+    """
     cluster = identity.reached_cluster
-    is_announced = link_lifecycle.retire_identity(folder, must_announce=bool(identity.partner))
+    is_announced = link_lifecycle.retire_identity(folder, must_announce=may_wait)
     if not identity.partner:
         yield f"this machine has deleted {identity.address}, with its key and its copies"
     if is_announced:
         yield f"{cluster} learns of the removal at its next tick"
-    elif identity.partner:
+    elif may_wait:
         yield f"{cluster} is told once this folder is available: {identity.share}"
+        yield "if it is gone for good, repeat this command"
     else:
         yield f"{cluster} could not be told; ask its steward to remove the link too"
