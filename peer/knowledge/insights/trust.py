@@ -13,7 +13,8 @@ for those of linked clusters. The rules, in order:
 4. The local peer, or its agent, has not disputed it. Nor has a long-lived agent's owner.
 5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
    of those, so no single peer can suppress an insight for the others.
-6. If it is a copy that no person stands behind, its sources pass these rules too (KNOW-113).
+6. If it is a copy that no person stands behind, its sources pass these rules too, except any that
+   its author disputes (KNOW-113).
 
 Each peer's newest opinion counts. The opinions of discredited peers do not count, and neither do
 agents' opinions of a declared rule, because an agent can be talked into disputing it (INJECT-6).

@@ -100,9 +100,10 @@ def test_text_that_adds_words_is_shown_beside_its_source(is_disputed: bool) -> N
     source_id = team.publish("pia", "The trouble with the Kalomi valve that sticks")
     update_id = share(team, "ada", "The trouble with the Kalomi valve that sticks is over")
     assert get_sources(team, update_id) == (source_id,)
-    if is_disputed:
-        team.take_turn("ada", QUESTION, lambda turn: turn.rate(source_id, "wrong", "It is over."))
-    assert update_id in list_shown(team, "ben")
+    for name in ("ada", "ben") if is_disputed else ():
+        team.take_turn(name, QUESTION, lambda turn: turn.rate(source_id, "wrong", "It is over."))
+    shown_ids = list_shown(team, "ben")
+    assert (update_id in shown_ids, source_id in shown_ids) == (True, not is_disputed)
 
 
 @pytest.mark.costly
