@@ -114,7 +114,7 @@ def test_message_from_cluster_without_pinned_root_is_quarantined(author: str, ro
     problems = " ".join(lab.tick("ada").problems)
     assert read_inbox_texts(lab.peers["ada"]) == []
     assert lab.quarantine_rules("ada") == {"LINK-14"}
-    assert roots or "peer member invite eu --link" in problems
+    assert roots or "peer network link add" in problems
 
 
 def test_receipts_from_invented_peers_are_quarantined_and_leave_no_state() -> None:

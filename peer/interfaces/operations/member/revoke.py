@@ -80,11 +80,7 @@ def revoke(
     keys, default_scope = resolve_keys(signing, before, subject)
     resolved_scope = parse_scope(scope) if scope else default_scope
     agents = list_hosted_agents(signing, keys, resolved_scope)
-    roster = load_admitted_roster(signing)
-    is_machine = any(
-        not (member.host or linked_clusters(member.roles)) and any(map(member.get_key_state, keys))
-        for member in roster.members
-    )
+    is_machine = _is_machine(signing, keys)
     gaps = _receive_pending(signing.home)  # Files that a revoked key has signed are refused.
     kept_until = None
     if machine := _find_owned_machine(signing, subject, keys):
@@ -130,15 +126,25 @@ def revoke(
     ]
     if is_steward:
         lines.append("some of its changes may remain; if it was stolen, run `peer steward reset`")
-    if names:
-        lines.append(f"it had admitted or removed these, and they have access: {', '.join(names)}")
-        lines.append("  check their keys, and remove a wrong one with `peer member revoke NAME`")
-    lines += (
-        f"{squad} needs a new coordinator: `peer squad coordinator {squad} NAME`"
-        for squad in squads
-    )
+    lines += _describe_repairs(names, squads)
     lines += _describe_kept(subject, kept_until, is_stolen=stolen is not None)
     return Result(value, [*lines, *_describe_exposure(signing, after)], gaps)
+
+
+def _is_machine(signing: SigningSession, keys: Collection[str]) -> bool:
+    """Return whether one of the keys belongs to a member that is neither an agent nor a bridge."""
+    return any(
+        not (member.host or linked_clusters(member.roles)) and any(map(member.get_key_state, keys))
+        for member in load_admitted_roster(signing).members
+    )
+
+
+def _describe_repairs(names: Collection[str], squads: Collection[str]) -> Iterator[str]:
+    if names:
+        yield f"it had admitted or removed these, and they have access: {', '.join(names)}"
+        yield "  check their keys, and remove a wrong one with `peer member revoke NAME`"
+    for squad in squads:
+        yield f"{squad} needs a new coordinator: `peer squad coordinator {squad} NAME`"
 
 
 def _warn_of_bridges(signing: SigningSession) -> Iterator[str]:
