@@ -2,6 +2,7 @@
 
     definition  `agent.toml`, and the configuration that is in effect.
     peers       Open an agent, or its host.
+    processes   Start its detached processes.
     turns       The causes of turns, their states, and the limits.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
     assignments The choice of one agent for a request to a squad, an offer or a goal.

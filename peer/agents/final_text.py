@@ -50,6 +50,16 @@ MAX_LINKED_ANSWER_BYTES = 8_000
 _SILENT_TEXTS = ("", NO_REPLY, HEARTBEAT_OK)
 _ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
+_WORDS = f"{NO_REPLY}|{HEARTBEAT_OK}|{UNKNOWN}"
+_OPENING, _CLOSING = r"[*_`\"'(<\[]{0,3}", r"[*_`\"')>\].]{0,4}"
+_SILENCE = rf"{_OPENING}(?:{NO_REPLY}|{HEARTBEAT_OK}){_CLOSING}"
+_STRAY_MARKER = re.compile(
+    rf"(?m)^[ \t]*{_SILENCE}[ \t\r]*$\n?"  # A line of its own.
+    rf"|\A\s*{_SILENCE}(?:(?<=\.)| ?[:\u2013\u2014-])\s+"  # Before the first sentence.
+    rf"|(?:(?<=[.!?])|(?<=\S)[ \t]){_SILENCE}\s*\Z"  # After the last one.
+    # UNKNOWN is also an ordinary value, as in "Status: UNKNOWN".
+    rf"|(?<=[.!?])\s+{_OPENING}{UNKNOWN}{_CLOSING}\s*\Z"
+)
 
 
 class Reader(NamedTuple):
@@ -217,6 +227,17 @@ def settle_other_questions(peer: LocalPeer, reader: Reader, requests: Sequence[C
 def is_silent(text: str) -> bool:
     """Return whether a final text says that there is nothing to send."""
     return text.strip(_MARKUP) in _SILENT_TEXTS
+
+
+def remove_markers(text: str) -> str:
+    """Remove the reserved words that a model has put around other text, or on lines of their own.
+
+    A text that consists of such words becomes the first of them. A sentence about one is unchanged.
+    """
+    if rest := _STRAY_MARKER.sub("", text).strip():
+        return text if rest == text.strip() else rest
+    word = re.search(_WORDS, text)
+    return word[0] if word else text
 
 
 def extract_linked_answer(text: str) -> str:

@@ -101,11 +101,8 @@ _STARTER_FILES = {
 
 - Answer briefly, and say so when you do not know.
 - Ask a teammate whose role fits a question better than yours.
-- Keep the facts that every turn needs in NOTES.md, the newest last. Put details in memory/.
-- Share a fact that teammates will need as an insight, and replace it when it changes.
+- Keep your notes short, the newest last. Put details in memory/.
 - Search your memory before you say that you do not know something.
-- When I correct how you work, propose a change to this file.
-- When you have worked out a procedure that you will need again, propose it as a skill.
 """,
     NOTES_FILE: "# Notes of {name}\n",
 }

@@ -102,6 +102,10 @@ class AgentWatch:
         draft = report.draft if report.turn == state.turn else None
         return state._replace(steps=self._take_steps(report), draft=draft or "")
 
+    def get_data_version(self) -> int:
+        """Return a number that changes with the database of a local agent, or else 0."""
+        return self._agent.home.db.get_data_version() if self._agent else 0
+
     def mark_shown(self, ids: Iterable[str]) -> None:
         """Tell the agent's machine the full ids of messages and approvals that are displayed."""
         known = presence.load_chats(self._host.folder, self._name).shown

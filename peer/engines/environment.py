@@ -197,6 +197,11 @@ def start_user_process(home: str, command: Sequence[str], directory: str) -> Pop
     Raises:
         OSError: The program cannot be started.
     """
+    return start_background_process(command, directory, build_user_environment(home))
+
+
+def build_user_environment(home: str) -> dict[str, str]:
+    """Return the environment of a process from `start_user_process`."""
     from peer.home.config.settings import effective_environment
 
     record = _load_record(home)
@@ -207,8 +212,7 @@ def start_user_process(home: str, command: Sequence[str], directory: str) -> Pop
     inherited = effective_environment(os.environ)
     environment = {name: value for name, value in inherited.items() if name not in dropped}
     changed = environment | _list_general_changes(record, environment)
-    variables = {name: value for name, value in changed.items() if value is not None}
-    return start_background_process(command, directory, variables)
+    return {name: value for name, value in changed.items() if value is not None}
 
 
 def start_background_process(

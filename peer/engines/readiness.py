@@ -16,7 +16,7 @@ from peer.home.storage.paths import Identity
 from soma_protocol.errors import SomaError
 
 NO_AGENT = finding_warn(
-    "agents", "no engine is installed", "install Claude Code or Codex, then `peer setup`"
+    "agents", "no engine is installed", "install Claude Code, Codex or Ollama, then `peer setup`"
 )
 
 

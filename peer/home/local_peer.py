@@ -97,6 +97,8 @@ class LocalPeer:
         should_continue: Called between two items. The tick stops early once it returns False.
         call_with_timeout: Wraps the first shared-folder access of a command that would rather queue
             a message than hang.
+        start_warm: In a daemon, runs an agent's command in a directory without imports, given the
+            module of its spare process or "", and returns whether that has worked.
         set_stall_hint: Sets the advice that is printed if the watchdog ends the process.
     """
 
@@ -127,6 +129,7 @@ class LocalPeer:
     progress: Callable[[int, int, str], None] = _ignore_progress
     should_continue: Callable[[], bool] = _always_continue
     call_with_timeout: Callable[[Callable[[], Any]], Any] = operator.call
+    start_warm: Callable[[Sequence[str], str, str], bool] | None = None
     set_stall_hint: Callable[[str], None] = _ignore_stall_hint
 
     @property

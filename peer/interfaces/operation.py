@@ -114,6 +114,7 @@ class Tool(NamedTuple):
         parameters: The names of the parameters that it has, separated by spaces, instead of all.
             A positional one among them is required if its default is None.
         defaults: Other defaults, which also apply to the parameters that it lacks.
+        needs_others: Whether an agent that has only its owner is not offered it.
     """
 
     servers: Sequence[ServerKind]
@@ -121,6 +122,7 @@ class Tool(NamedTuple):
     description: str = ""
     parameters: str = ""
     defaults: Mapping[str, object] = {}
+    needs_others: bool = False
 
 
 class Operation(Generic[S, P, T]):

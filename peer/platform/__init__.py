@@ -3,6 +3,7 @@
     programs    finding an executable without searching the current directory
     shell       quoting, splitting and running command lines
     processes   finding and describing processes; `process_trees` starts and ends them
+    forking     running a module in a process that has its imports already
     locks       exclusive file locks
     open_files  whether other programs are using a file
     encoding    UTF-8 and byte order marks

@@ -17,7 +17,7 @@ import subprocess
 import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 from weakref import WeakKeyDictionary
 
 from peer.platform.locks import is_locked, try_lock
@@ -28,6 +28,9 @@ from peer.platform.processes import (
     list_pids,
 )
 from peer.platform.shell import CMD_OPTIONS
+
+if TYPE_CHECKING:
+    from peer.platform.forking import SpareProcess
 
 CAN_LEAVE_PROCESS_TREE = sys.platform != "win32"
 CAN_INHERIT_LOCKS = sys.platform != "win32"
@@ -43,6 +46,7 @@ if sys.platform == "win32":
     _jobs: WeakKeyDictionary[subprocess.Popen[bytes], JobObject] = WeakKeyDictionary()
 else:
     NO_WINDOW = 0
+_spares: list[SpareProcess] = []  # This process's child that waits for its command, if it has one.
 
 
 class GroupRecord:
@@ -86,6 +90,29 @@ def get_process_group_options() -> dict[str, Any]:
         return {"process_group": 0}
 
 
+def keep_spare(spare: SpareProcess) -> None:
+    """Let `start_process_tree` use a forked child for the first command that the child can run."""
+    _spares[:] = [spare]
+
+
+def discard_spare() -> None:
+    """End the child of `keep_spare`, unless it has been used."""
+    while _spares:
+        _spares.pop().discard()
+
+
+def _start_spare(
+    command: Sequence[str], inherited: Sequence[int], options: Mapping[str, Any]
+) -> subprocess.Popen[bytes] | None:
+    has_pipes = all(options.get(name) == subprocess.PIPE for name in ("stdin", "stdout", "stderr"))
+    if _spares and has_pipes and list(command[: len(_spares[0].command)]) == _spares[0].command:
+        spare = _spares.pop()
+        with suppress(OSError):  # It was killed while it waited.
+            spare.start(command, options["cwd"], options["env"], inherited)
+            return cast("subprocess.Popen[bytes]", spare)
+    return None
+
+
 def start_process_tree(
     command: Sequence[str], *, lock_fd: int | None = None, record_prefix: str = "", **options: Any
 ) -> subprocess.Popen[bytes]:
@@ -115,7 +142,7 @@ def start_process_tree(
     else:
         with closing(GroupRecord(record_prefix)) as record:
             inherited = [fd for fd in (lock_fd, record.descriptor) if fd is not None]
-            process = subprocess.Popen(
+            process = _start_spare(command, inherited, options) or subprocess.Popen(
                 command, start_new_session=True, pass_fds=inherited, **options
             )
             record.set_leader(process.pid)
@@ -157,15 +184,22 @@ def format_windows_command(command: Sequence[str]) -> str:
 
 
 def start_background_process(
-    command: Sequence[str], directory: str | None, environment: Mapping[str, str]
+    command: Sequence[str],
+    directory: str | None,
+    environment: Mapping[str, str],
+    *,
+    has_pipes: bool = False,
 ) -> subprocess.Popen[bytes]:
-    """Start a child without input or output that outlives this process and its terminal.
+    """Start a child that outlives this process and its terminal.
+
+    It has no input or output, unless it `has_pipes` as its stdin and stdout.
 
     Raises:
         OSError: The program cannot be started.
     """
     options: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
     options |= {"cwd": directory, "env": environment}
+    options |= dict.fromkeys(("stdin", "stdout") if has_pipes else (), subprocess.PIPE)
     if sys.platform == "win32":
         # An SSH server or an editor may run this process in a job, and may forbid leaving it.
         with suppress(PermissionError):

@@ -68,7 +68,7 @@ class WorkspaceTools:
                 raise ToolError(f"{path} has over {MAX_IMAGE_BYTES} bytes; read a smaller copy")
             return Image(f"data:image/{match.lastgroup};base64,{b64encode(content).decode()}")
         if b"\0" in content[:8_192] or content.startswith(b"%PDF-"):
-            hint = "for a PDF file or a spreadsheet, use read_document if you have that tool"
+            hint = "for a PDF file or a spreadsheet, use `read_document` if you have that tool"
             raise ToolError(f"{path} is a binary file of {len(content)} bytes; {hint}")
         lines = content.splitlines(keepends=True)
         start = end = max(offset, 1) - 1
@@ -103,12 +103,10 @@ class WorkspaceTools:
         self._write_content(path, content.replace(old, new))
         return f"Edited {path}."
 
-    def list_files(self, path: str = ".", glob: str = "*") -> str:
-        """List the files below a directory whose path or name matches a pattern."""
-        return _join_bounded(self._find_files(path, glob))
-
-    def search_files(self, pattern: str, path: str = ".", glob: str = "*") -> str:
-        """List the lines that match a regular expression, as `PATH:NUMBER:TEXT`."""
+    def search_files(self, pattern: str = "", path: str = ".", glob: str = "*") -> str:
+        """List the lines that match a regular expression as `PATH:NUMBER:TEXT`, or else files."""
+        if not pattern:
+            return _join_bounded(self._find_files(path, glob))
         return _join_bounded(self._find_lines(re.compile(pattern), path, glob))
 
     def shell(self, command: str, timeout_s: int) -> str:

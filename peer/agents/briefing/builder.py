@@ -13,7 +13,7 @@ import os
 from collections.abc import Sequence
 from typing import TypeVar
 
-from peer.agents.briefing.mail import describe_mail, list_mail_history
+from peer.agents.briefing.mail import describe_mail, find_sent_mail, list_mail_history
 from peer.agents.briefing.models import (
     HeldCall,
     JournalTurn,
@@ -350,9 +350,8 @@ def list_journal(
     for journal_id in dict.fromkeys(earlier.journal_id for earlier in turns):
         entries = peer.home[JournalStore].list_entries(journal_id)
         calls = peer.home[CallStore].list_in_journal(journal_id)
-        actions += describe_actions(
-            peer, entries, {call.entry_id: {"outcome": call.outcome} for call in calls}
-        )
+        fields = {call.entry_id: _describe_call(peer, call) for call in calls}
+        actions += describe_actions(peer, entries, fields)
     for action in actions:
         action["text"] = one_line(action["text"], _ACTION_CHARS)
         action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)
@@ -375,6 +374,11 @@ def list_journal(
             fields = _describe_turn(earlier)
             rows.append(JournalTurn(**fields, error=earlier.error, actions=own, inputs=inputs))
     return rows, len(actions) - len(kept)
+
+
+def _describe_call(peer: LocalPeer, call: StoredCall) -> Row:
+    mail_id = find_sent_mail(peer, call)
+    return {"outcome": call.outcome} | ({"mail": mail_id} if mail_id else {})
 
 
 def _list_request_turns(peer: LocalPeer, turn: TurnRecord) -> list[TurnRecord]:

@@ -51,7 +51,10 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
         if memory and not memory.id.startswith(f"{SKILLS_FOLDER}/")
         if not memory.id.rpartition("/")[2].startswith(_INSTRUCTION_NAMES)
     )
-    best = list(islice(candidates, _MAX_CANDIDATES))
+    journal_ids = {str(turn.id) for turn in briefing.journal}
+    # The journal has its own summaries and actions, although not in the same words.
+    new = (memory for memory in candidates if memory.id not in journal_ids)
+    best = list(islice(new, _MAX_CANDIDATES))
     texts = list(_iter_shown_texts(briefing))
     config = load_agent_config(agent.home)
     if config.engines and any(".md" in memory.id for memory in best):
@@ -86,7 +89,8 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
 
 def _iter_shown_texts(briefing: TurnBriefing) -> Iterator[str]:
     """Yield the texts that a briefing has anyway, however much of it has to be left out."""
-    for message in briefing.messages:
+    yield from (mail.text for mail in briefing.mail_history)
+    for message in (*briefing.messages, *filter(None, (row.message for row in briefing.causes))):
         yield message.text
         yield from (entry.text for entry in message.history)
     for turn in briefing.journal:

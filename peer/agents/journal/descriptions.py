@@ -42,6 +42,7 @@ class JournalAction(TypedRow):
         to: Only for an item: its recipient's name, `all`, or "" if it is erased.
         replies: Only for a question in a briefing: the replies that have been read.
         outcome: Only for a changing call: `done`, `refused`, `unknown`, `held` or `denied`.
+        mail: Only in a briefing, for a call that has sent a mail: the id of that mail.
         decision: Only in the log, for a call that a person has decided: "approved by NAME", or
             "denied by NAME".
     """
@@ -55,6 +56,7 @@ class JournalAction(TypedRow):
     to: str | None = None
     replies: Sequence[QuotedMessage] = ()
     outcome: str | None = None
+    mail: str | None = None
     decision: str | None = None
 
 

@@ -11,11 +11,12 @@ import json
 import os
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import filterfalse
 
 from peer.agents.briefing.builder import load_messages
 from peer.agents.briefing.prompt import format_steering
 from peer.agents.definition.config import load_agent_config
-from peer.agents.final_text import find_reader, is_silent
+from peer.agents.final_text import find_reader, is_silent, remove_markers
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.turns import causes
@@ -157,7 +158,7 @@ class Steering:
     @staticmethod
     def join_answers(answers: Iterable[str]) -> str:
         """Return one final text, because a model may have answered before it read a message."""
-        return "\n\n".join(dict.fromkeys(text for text in answers if not is_silent(text)))
+        return "\n\n".join(dict.fromkeys(filterfalse(is_silent, map(remove_markers, answers))))
 
 
 def _add_input(agent: LocalPeer, message_id: str) -> None:

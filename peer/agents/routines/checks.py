@@ -7,25 +7,21 @@ It holds a lock, and only its last transaction marks it as done. So a killed che
 from __future__ import annotations
 
 import os
-from subprocess import Popen
 
+from peer.agents.processes import start_agent_process
 from peer.agents.routines.folders import list_folder
 from peer.agents.routines.runs import list_open_runs
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.store import TurnStore
-from peer.engines.environment import start_user_process
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.paths import get_home_root
-from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
 
 RESTART_DELAY_MS = 12_000  # It is also the time that a new process has to take its lock.
 MAX_POLL_DELAY_MS = 30 * 60_000
 _POLL_GRACE_MS = 45_000  # The service leaves a mailbox to its watch for so much longer.
-_started: list[Popen[bytes]] = []  # A daemon must reap its children.
 
 
 def get_lock_name(name: str) -> str:
@@ -89,21 +85,14 @@ def list_due_checks(peer: LocalPeer, *, lists_folders: bool = True) -> list[Stor
 
 def start_checks(peer: LocalPeer, ticker_module: str) -> None:
     """Start the process of each check that is due, as `start_turn` describes."""
-    _started[:] = [process for process in _started if process.poll() is None]
     if peer.folder is None:
         return
     store = peer.home[RoutineStore]
     for routine in list_due_checks(peer):
         with peer.home.transaction(durable=False):
             _record_start(peer, routine)
-        command = [
-            *python_command("peer.agents.runner.check"),
-            peer.folder,
-            routine.name,
-            ticker_module,
-        ]
         try:
-            _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
+            start_agent_process(peer, "peer.agents.runner.check", routine.name, ticker_module)
         except OSError as error:
             column = "condition_error" if routine.poll_at else "folder_error"
             with peer.home.transaction(durable=False):

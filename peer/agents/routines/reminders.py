@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from datetime import date, datetime, time, timedelta
+from datetime import date, datetime, time, timedelta, tzinfo
 from itertools import chain, count
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
@@ -57,7 +57,9 @@ def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = ""
     if bool(at) == bool(every):
         raise UsageError(
             "give either `at` for one time, or `every` for a schedule",
-            "for example, at 'friday 09:00' or every '0 9 * * mon'",
+            "for a single reminder, repeat the call with only text and at"
+            if at
+            else "for example, at 'friday 09:00' or every '0 9 * * mon'",
         )
     if len(validate_text(text)) > MAX_TEXT_CHARS:
         raise UsageError(f"the text is longer than {MAX_TEXT_CHARS} characters", "shorten it")
@@ -241,7 +243,8 @@ def parse_time_ms(peer: LocalPeer, text: str) -> tuple[int, int]:
         peer: The agent, whose clock and time zone apply.
         text: A delay such as `2h`, a time in ISO 8601, or a day and a time of day. The day is a
             date, `today`, `tomorrow` or a weekday. Without a time of day it is `DEFAULT_TIME`.
-            A weekday or a time of day alone means its next occurrence.
+            A weekday or a time of day alone means its next occurrence. A result of
+            `format_local_time` is valid too.
 
     Raises:
         UsageError: The text is none of these, or the time is not within the next year.
@@ -253,7 +256,7 @@ def parse_time_ms(peer: LocalPeer, text: str) -> tuple[int, int]:
     zone = load_zone(peer.settings.schedule.zone)
     now = datetime.fromtimestamp(now_ms // 1000, zone).replace(tzinfo=None)
     try:
-        moment = _parse_local_time(text.strip(), now)
+        moment = _parse_local_time(_remove_decoration(text.strip(), zone), now)
         due_ms = int(moment.replace(tzinfo=moment.tzinfo or zone).timestamp()) * 1000
     except (ValueError, OverflowError, OSError) as error:
         raise UsageError(f"{text[:80]!r} is not a time", _TIME_FORMS) from error
@@ -263,6 +266,16 @@ def parse_time_ms(peer: LocalPeer, text: str) -> tuple[int, int]:
             f"it is now {format_local_time(peer, now_ms)}",
         )
     return due_ms, 0
+
+
+def _remove_decoration(text: str, zone: tzinfo | None) -> str:
+    """Remove the weekday and the zone of `format_local_time` from a time, if they are right."""
+    if match := re.fullmatch(r"(?:(\w+),? )?(\d{4}-\d\d-\d\d \d\d:\d\d)(?: (\S+))?", text):
+        moment = datetime.fromisoformat(match[2]).replace(tzinfo=zone).astimezone(zone)
+        weekday = _WEEKDAYS[moment.weekday()]
+        if (match[1] or weekday).lower() == weekday and match[3] in (None, moment.tzname()):
+            return match[2]
+    return text
 
 
 def _parse_local_time(text: str, now: datetime) -> datetime:

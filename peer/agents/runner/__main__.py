@@ -2,9 +2,9 @@
 
 FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
 After the turn it ticks the agents of its machine through TICKER, so that a conversation between
-them does not wait for the scheduler. Nor does the repetition of a failed turn. If the service runs
-and the agent has nothing more to do, that tick is left to the service. The process then stays as
-long as it keeps a local MCP server for a held call.
+them does not wait for the scheduler. Nor does the repetition of a failed turn. If the service runs,
+that tick is left to it. The process then stays as long as it keeps a local MCP server for a held
+call.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
             delete_finished_conversations(peer)
         for hooks in list_hooks(TurnHooks):
             hooks.follow_turn(peer, host)
-        if ticker_module and (_has_more_work(peer) or not delegate_tick(peer, host)):
+        if ticker_module and not delegate_tick(peer):
             _tick_after_turn(peer, host, load_ticker(ticker_module))
     compact_store(folder)
 
@@ -98,11 +98,6 @@ def _send_copies(peer: LocalPeer) -> None:
     if not get_batching(peer.share).is_rate_limited:
         with suppress(SomaError):  # It is recorded, and the next tick tries again.
             send_copies(replace(peer, raw_share=start_watchdog(peer.raw_share, peer.clock)))
-
-
-def _has_more_work(peer: LocalPeer) -> bool:
-    """Return whether the agent may have a cause for another turn, or awaits something."""
-    return bool(peer.home[TurnStore].list_causes("pending", "awaited", "failed", "held"))
 
 
 def _tick_after_turn(peer: LocalPeer, host: LocalPeer, ticker: Ticker) -> None:

@@ -14,7 +14,7 @@ from peer.agents.routines import checks
 from peer.agents.routines.conditions import poll_condition
 from peer.agents.routines.files import collect_files, record_copy_failure
 from peer.agents.routines.store import RoutineStore
-from peer.agents.runner.ticker import load_ticker
+from peer.agents.runner.ticker import delegate_tick, load_ticker
 from peer.agents.turns.store import TurnStore
 from peer.engines.environment import use_user_environment
 from peer.home import lock
@@ -39,7 +39,8 @@ def main(folder: str, name: str, ticker_module: str = "") -> None:
         sleep_ms(_LOCK_RETRY_MS)
     routine = peer.home[RoutineStore].find(name) if ticker_module else None
     is_news = routine and (routine.watch or routine.notice or (routine.mail and routine.failures))
-    if is_news or (routine and peer.home[TurnStore].list_causes("pending")):
+    is_news = is_news or (routine and peer.home[TurnStore].list_causes("pending"))
+    if is_news and not delegate_tick(peer):
         peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
             load_ticker(ticker_module).tick_agent(peer)

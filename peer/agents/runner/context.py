@@ -208,7 +208,7 @@ class RunningTurn:
             fetch_orders(self.peer)
             return
         self._is_announced = True
-        if not delegate_tick(self.peer, self.host):
+        if not delegate_tick(self.peer):
             ticker = load_ticker(self._ticker_module)
             deadline_ms = self.peer.clock.monotonic_ms() + _FETCH_INTERVAL_MS
             ticker.tick_agent(self.peer.with_deadline(deadline_ms))

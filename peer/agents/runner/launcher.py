@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
@@ -19,6 +18,7 @@ from peer.agents.connections import states as call_states
 from peer.agents.connections.store import CALL, CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import open_hosted_agent
+from peer.agents.processes import reap_agent_processes, start_agent_process
 from peer.agents.replication.machines import exchanges_copies
 from peer.agents.routines.checks import list_due_checks, start_checks
 from peer.agents.routines.slots import collect_runs
@@ -29,7 +29,6 @@ from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due
 from peer.agents.turns.outcomes import list_unreported_waits
 from peer.agents.turns.store import CANCELLING, LINKED, TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
-from peer.engines.environment import start_user_process
 from peer.home import lock
 from peer.home.agent_facts import Guard, find_host_folder, is_handover_due, list_agent_folders
 from peer.home.caller import TURN_VARIABLE, get_turn_path
@@ -37,8 +36,7 @@ from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys
-from peer.home.storage.paths import get_home_root, make_private_folder, write_private
-from peer.home.version import python_command
+from peer.home.storage.paths import make_private_folder, write_private
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import load_rights
 from soma_protocol import DAY_MS, canonical, wire
@@ -63,7 +61,6 @@ _STARTING_FILE = "turn.starting"  # It stands in for the turn lock until the pro
 _QUEUED_FILE = "turn.queued"  # It exists while a due turn waits for a slot.
 _WAITING_LOCK_ATTEMPTS = 5  # Other processes hold the lock briefly to test it.
 _WAITING_LOCK_RETRY_MS = 20
-_started: list[subprocess.Popen[bytes]] = []  # A daemon must reap its children.
 
 
 def get_turn_folder(folder: str, turn_id: int) -> str:
@@ -316,7 +313,7 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
     if peer.home.state.has(state_keys.PAUSE_REASON):  # A tick that was busy has not checked this.
         return
     start_checks(peer, ticker_module)
-    _started[:] = [process for process in _started if process.poll() is None]
+    reap_agent_processes()
     _start_sender(peer, ticker_module)
     host_folder = find_host_folder(peer.folder)
     if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:
@@ -353,16 +350,15 @@ def _start_sender(peer: LocalPeer, ticker_module: str) -> None:
     with peer.home.transaction(durable=False):
         for call in call_states.list_due_calls(peer):
             peer.home[CallStore].save(call._replace(due_at=due_at))
-    command = [*python_command("peer.agents.runner.sender"), peer.folder, ticker_module]
     with suppress(OSError):  # A later tick tries again.
-        _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
+        start_agent_process(peer, "peer.agents.runner.sender", ticker_module)
 
 
 def _launch(peer: LocalPeer, turn: TurnRecord, ticker_module: str) -> None:
     assert peer.folder is not None
     write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
-    command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id), ticker_module]
-    _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
+    spare = "peer.engines.api" if load_agent_config(peer.home).engines else ""
+    start_agent_process(peer, "peer.agents.runner", str(turn.id), ticker_module, spare_module=spare)
 
 
 def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:

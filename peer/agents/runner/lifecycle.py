@@ -17,6 +17,7 @@ from peer.agents.connections.mail.store import MailStore
 from peer.agents.final_text import (
     extract_linked_answer,
     find_reader,
+    remove_markers,
     remove_own_ids,
     report_refusals,
     send_final_text,
@@ -190,6 +191,7 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
         HomeError: The home cannot be written. The turn is then ended by a later tick.
     """
     store = peer.home[TurnStore]
+    result = replace(result, text=remove_markers(result.text))
     with peer.home.transaction():
         turn = store.get_running_turn()
         if turn is None or turn.id != turn_id:

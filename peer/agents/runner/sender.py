@@ -16,7 +16,7 @@ from peer.agents.connections.clients import open_transport, send_approved_calls
 from peer.agents.connections.kept_servers import outlive_kept_servers
 from peer.agents.connections.states import SENDER_LOCK
 from peer.agents.peers import open_host
-from peer.agents.runner.ticker import load_ticker
+from peer.agents.runner.ticker import delegate_tick, load_ticker
 from peer.engines.environment import use_user_environment
 from peer.home import lock
 from peer.home.local_peer import open_peer
@@ -34,7 +34,7 @@ def main(folder: str, ticker_module: str = "") -> None:
         with open_host(peer) as host, use_user_environment(host, ""):
             opener = partial(open_transport, peer, host)
             send_approved_calls(peer, opener, server_opener=opener)
-    if ticker_module:
+    if ticker_module and not delegate_tick(peer):
         peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
             load_ticker(ticker_module).tick_agent(peer)

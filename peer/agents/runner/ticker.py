@@ -11,8 +11,10 @@ from importlib import import_module
 from typing import Protocol, cast
 
 from peer.home import lock
+from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.wakeups import wake_listeners
 
 
 class Ticker(Protocol):
@@ -25,15 +27,16 @@ class Ticker(Protocol):
         """Tick a peer's agents that have work, unless its service does."""
 
 
-def delegate_tick(peer: LocalPeer, host: LocalPeer) -> bool:
-    """Ask the service to tick an agent within two seconds, and return False if it does not run.
+def delegate_tick(peer: LocalPeer) -> bool:
+    """Ask the service to tick an agent at once, and return False if it does not run.
 
-    The service has loaded the tick already, so this suits a tick that only updates the heartbeat.
+    The service has loaded the tick already, and starts a turn from its prepared process.
     """
-    if not lock.is_held(host.folder, lock.DAEMON_LOCK):
+    if not lock.is_held(find_host_folder(peer.folder), lock.DAEMON_LOCK):
         return False
     with peer.home.transaction(durable=False):
         peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+    wake_listeners(peer.folder)
     return True
 
 

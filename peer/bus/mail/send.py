@@ -58,6 +58,7 @@ from peer.home.validation import (
     validate_text,
     validate_topics,
 )
+from peer.home.wakeups import wake_listeners
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
@@ -593,6 +594,7 @@ def _send_composed(
             record_ids([item.id for item in all_items])
     peer.set_stall_hint("the message is stored, and the next tick will send it")
     is_written = _write_batch(peer, scans, pages, errors)
+    wake_listeners(peer.folder)
     if held_ids and reachable:
         _flush_approvals(peer)
     state: Literal["queued", "delivered", "held"] = "held" if held_ids else "queued"

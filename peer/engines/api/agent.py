@@ -14,6 +14,7 @@ from typing import Any
 from peer.engines.api.client import ModelClient, ModelError
 from peer.engines.api.formats import MAX_OUTPUT_TOKENS, ModelReply
 from peer.engines.api.history import Json, Message, SessionLog, ToolCall
+from peer.engines.api.tool_selection import LOADER, load_tools, select_tools
 from peer.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
 from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
 from peer.engines.interface.transcript import (
@@ -23,6 +24,7 @@ from peer.engines.interface.transcript import (
     summarize_call,
 )
 from peer.engines.prices import PriceList, TokenUsage, compute_charge
+from peer.engines.unparsed_calls import find_unparsed_call
 from soma_protocol.records import record, replace
 
 MAX_ROUNDS = 500
@@ -32,7 +34,7 @@ _CLOSING_TOOLS = ("finish", "ask_submitter")
 _IDEMPOTENT_TOOLS = (
     *_CLOSING_TOOLS,
     *("recall", "read_notes", "add_task"),
-    *("read_file", "write_file", "list_files", "search_files"),
+    *("read_file", "write_file", "search_files"),
 )
 _UNKNOWN_OUTCOME = (
     "This call was interrupted and its outcome is unknown. Check before you repeat it."
@@ -46,6 +48,10 @@ _EMPTY = "Your last reply had neither text nor a tool call. Continue."
 _UNSENT = (
     "Your last reply was empty, and nobody has received the text that you wrote beside your tool"
     " calls. Write your whole final text now, or only NO_REPLY if there is nothing to send."
+)
+_UNPARSED = (
+    "Your last reply had a tool call written as text, so nothing was done and nothing was sent."
+    " Call {tool} through your tool interface, or else answer in words without the call."
 )
 NO_ACTION_REMARK = "[No action was taken: this model lacks tool support, and called no tool.]"
 # The reserved words of `peer.agents.final_text`, which is too costly to load in this process.
@@ -159,13 +165,16 @@ class ApiAgent:
         for _ in range(_MAX_UNUSABLE_REPLIES):
             self._check_budget()
             messages = [*self._log.messages, *reminder]
-            reply = setup.client.request_reply(messages, setup.tools)
+            reply = setup.client.request_reply(messages, self._select_tools(messages), self._tools)
             self._add_usage(reply)
             message = reply.message
             text = "" if reply.is_truncated else message.text
             setup.emit(self._build_event(text=text, model=reply.model))
             if reply.refusal:
                 raise ModelError(f"the model refused to answer ({reply.refusal})")
+            if (advice := self._explain_unparsed_call(reply)) is not None:
+                reminder = [message, Message("user", advice)]
+                continue
             if reply.is_truncated:
                 if reply.output_tokens < MAX_OUTPUT_TOKENS:  # The context may have ended.
                     setup.client.reduce_context(messages)
@@ -181,7 +190,23 @@ class ApiAgent:
             raise ModelError(
                 "the replies were truncated; raise the server's output limit or context size"
             )
+        if advice is not None:
+            raise ModelError(
+                "the model writes its tool calls as text, which its server does not parse; "
+                "check the server's chat template, or try another model"
+            )
         raise ModelError("the model's replies were empty or had only reasoning; try another model")
+
+    def _select_tools(self, messages: Sequence[Message]) -> Sequence[Tool]:
+        client, tools = self._setup.client, self._setup.tools
+        return tools if client.is_task else select_tools(tools, client.instructions, messages)
+
+    def _explain_unparsed_call(self, reply: ModelReply) -> str | None:
+        """Return a correction if a turn's answer would have a tool call in it, or else None."""
+        if self._setup.client.is_task or reply.message.calls or reply.is_truncated:
+            return None
+        name = find_unparsed_call(reply.message.text, [*self._tools, LOADER])
+        return name if name is None else _UNPARSED.format(tool=f"`{name}`" if name else "the tool")
 
     def _collect_unsent_text(self) -> str:
         """Return the texts beside the calls since the last answer or reserved word."""
@@ -243,12 +268,14 @@ class ApiAgent:
             self._log.finish_call(call, result.text or "[No output.]", result.image, result.change)
             # A turn needs no closing call, so after any tool it may have nothing more to say.
             may_close = call.name in _CLOSING_TOOLS or not self._setup.client.is_task
-            self._has_submitted |= may_close and not result.is_error
+            self._has_submitted |= may_close and not result.is_error and call.name != LOADER
             entry = TranscriptEntry("error" if result.is_error else "result", result.text, call.id)
             self._setup.emit(EngineEvent(transcript=(entry,), calls=-1))
 
     def _run_call(self, call: ToolCall) -> ToolResult:
         tool = self._tools.get(call.name)
+        if call.name == LOADER and not self._setup.client.is_task:
+            return load_tools(self._setup.tools, call.arguments or {})
         if tool is None:
             return ToolResult(f"Unknown tool {call.name}. Use {', '.join(self._tools)}.", True)
         if call.arguments is None:

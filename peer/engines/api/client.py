@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
+from peer.engines import ollama
 from peer.engines.api import formats
 from peer.engines.api.formats import API_FORMATS, Dialect, ModelReply
 from peer.engines.api.history import (
@@ -92,6 +93,7 @@ class ModelClient:
 
     Attributes:
         dialect: The variant of the format that the server has accepted so far.
+        instructions: The system prompt, or empty.
         is_task: Whether the conversation should end with the tool `finish`, and not with a text.
         on_draft: Receives the end of an unfinished reply, from another thread.
         model: The model, or "" until the server has named its only one.
@@ -116,32 +118,39 @@ class ModelClient:
             model: The model, or empty to use the server's only one.
             report: Receives a line for the task's log whenever the client adapts to the server.
             is_task: See the attribute.
-            instructions: The system prompt, or empty.
+            instructions: See the attribute.
         """
         self.dialect = Dialect()
         self.is_task = is_task
         self.on_draft: Callable[[str], None] = lambda text: None
         self.on_discard: Callable[[ModelReply], None] = lambda reply: None
-        self._instructions = instructions
+        self.instructions = instructions
         self._provider = provider
         self._key = key
         self.model = model
         self._report = report
         self._format = API_FORMATS[provider.format]
         self._base_url = _find_base_url(provider.url, self._format.path)
+        self._root_url = self._base_url.removesuffix("/v1")
+        self._sampling: dict[str, float] = {}
         self._max_reply_chars: int | None = None
         self._refused_image_ids: set[str] = set()
         self._has_inspected_server = False
+        self._window = ollama.ContextWindow()
 
-    def request_reply(self, messages: Sequence[Message], tools: Sequence[Tool]) -> ModelReply:
+    def request_reply(
+        self, messages: Sequence[Message], tools: Sequence[Tool], other_names: Iterable[str] = ()
+    ) -> ModelReply:
         """Return the model's next reply, without reasoning and with all of its tool calls.
 
         Args:
             messages: The conversation. It is trimmed if it exceeds the model's context.
-            tools: The tools that the model may call.
+            tools: The tools that the model is offered.
+            other_names: Further tools that it may call.
 
         Raises:
-            ModelError: The server cannot be reached, or it rejects the request for good.
+            ModelError: The server cannot be reached, it rejects the request for good, or its
+                context window is too small for the prompt.
         """
         delays_ms = list(_RETRY_DELAYS_MS)
         if not self._has_inspected_server:
@@ -156,7 +165,11 @@ class ModelClient:
                 if part.get("error")
             ]
             if response.status < 300 and not details:
-                return self._parse_reply(request, body, tools)
+                names = [*(tool.name for tool in tools), *other_names]
+                reply = self._parse_reply(request, body, names)
+                if self._has_read_whole_prompt(request, body, reply, messages):
+                    return reply
+                continue
             status = response.status if response.status >= 300 else get_field(details[0], "code")
             text = response.redact(json.dumps(details[0]) if details else response.text[:8_192])
             if status not in (401, 429) and self._adapt_request(status, text, request, messages):
@@ -170,11 +183,29 @@ class ModelClient:
             if status == HTTPStatus.SERVICE_UNAVAILABLE:
                 self._inspect_server()  # While llama.cpp loads its model, it refuses lookups too.
 
+    def _has_read_whole_prompt(
+        self, request: Json, response: Json, reply: ModelReply, messages: Sequence[Message]
+    ) -> bool:
+        """Return False after shortening a request that Ollama has cut, or raise `ModelError`."""
+        if response.get("system_fingerprint") != ollama.FINGERPRINT:
+            return True
+        if not self._window.size:
+            with suppress(ModelError):
+                listing = self._send(self._root_url, ollama.LOADED_MODELS, None)
+                self._window.size = ollama.find_context_size(listing.text, reply.model)
+        if not self._window.is_exceeded(_measure_request(request), reply.input_tokens):
+            return True
+        self.on_discard(reply)
+        if self.reduce_context(messages) or self._drop_images(messages):
+            return False
+        raise ModelError(self._window.explain())
+
     def _inspect_server(self) -> None:
         self._has_inspected_server = True
         self.model = self.model or self._select_only_model()
         if self._provider.is_local and self._provider.format == "openai":
             self._check_template()
+            self._load_sampling()
 
     def _fetch_response(self, request: Json) -> tuple[HttpResponse, Json]:
         """Return a response and its body, streamed or not. An incomplete one has only an error."""
@@ -216,11 +247,12 @@ class ModelClient:
             if self.is_task and any(tool.name == "finish" for tool in tools):
                 schema = formats.build_call_schema(tools)
             tools = ()
-        if self._instructions:
-            first = Message("system" if self.dialect.has_system else "user", self._instructions)
+        if self.instructions:
+            first = Message("system" if self.dialect.has_system else "user", self.instructions)
             messages = [first, *messages]
         request = self._format.build_request(messages, tools, schema, self.dialect) | {
-            "stream": self.dialect.has_streams
+            "stream": self.dialect.has_streams,
+            **self._sampling,
         }
         return request | {"model": self.model} if self.model else request
 
@@ -257,7 +289,7 @@ class ModelClient:
         except HttpRequestError as error:
             raise ModelError(str(error)) from error
 
-    def _parse_reply(self, request: Json, response: Json, tools: Sequence[Tool]) -> ModelReply:
+    def _parse_reply(self, request: Json, response: Json, tool_names: Sequence[str]) -> ModelReply:
         try:
             reply = self._format.parse_reply(response)
         except FORMAT_ERRORS:
@@ -269,14 +301,13 @@ class ModelClient:
         text = strip_reasoning(reply.message.text)
         calls = reply.message.calls
         if not calls:
-            text, calls = extract_calls(text, [tool.name for tool in tools])
+            text, calls = extract_calls(text, tool_names)
         return replace(
             reply,
             message=replace(reply.message, text=text, calls=calls),
             # A resumed session requests this name, and a gateway may not accept the one it reports.
             model=self.model or reply.model,
-            input_tokens=reply.input_tokens
-            or len(_IMAGE_DATA.sub(r"\1", json.dumps(request))) // _CHARS_PER_TOKEN,
+            input_tokens=reply.input_tokens or _measure_request(request) // _CHARS_PER_TOKEN,
             output_tokens=reply.output_tokens
             or measure_replies([reply.message]) // _CHARS_PER_TOKEN,
         )
@@ -296,11 +327,11 @@ class ModelClient:
             return self.reduce_context(messages) or self._drop_images(messages)
         if "tools" in request and _NO_TOOLS.search(text):
             self._describe_tools_in_prompt()
-        elif self._instructions and dialect.has_system and _NO_SYSTEM.search(text):
+        elif self.instructions and dialect.has_system and _NO_SYSTEM.search(text):
             dialect.has_system = False
         elif dialect.takes_prompt_after_result and _ROLE_ORDER.search(text):
             dialect.takes_prompt_after_result = False
-        elif self._instructions and dialect.has_system and _ROLE_ORDER.search(text):
+        elif self.instructions and dialect.has_system and _ROLE_ORDER.search(text):
             dialect.has_system = False  # The template expects the user to speak first.
         elif "stream_options" in request and "stream_options" in text:
             dialect.takes_stream_options = False
@@ -329,12 +360,17 @@ class ModelClient:
 
     def _check_template(self) -> None:
         """Adapt to llama.cpp, which drops the tools silently if the chat template lacks them."""
-        properties = parse_object(
-            self._send(self._base_url.removesuffix("/v1"), "/props", None).text
-        )
+        properties = parse_object(self._send(self._root_url, "/props", None).text)
         self.dialect.reports_progress = "chat_template_caps" in properties
         if get_field(properties, "chat_template_caps", "supports_tools") is False:
             self._describe_tools_in_prompt()
+
+    def _load_sampling(self) -> None:
+        if not self.dialect.reports_progress and "version" in parse_object(
+            self._send(self._root_url, ollama.VERSION, None).text
+        ):
+            details = self._send(self._root_url, ollama.MODEL_DETAILS, {"model": self.model})
+            self._sampling = ollama.read_sampling(details.text) if details.status < 300 else {}
 
     def _select_only_model(self) -> str:
         """Return the server's only chat model, or "" if the server does not list its models."""
@@ -360,6 +396,12 @@ class ModelClient:
             return ModelError(f"{message}; raise the server's context size or use another model")
         advice = f"check the url, format, key and model in the settings {self._provider.section}.*"
         return ModelError(message if kind == "outage" else f"{message}; {advice}", kind)
+
+
+def _measure_request(request: Json) -> int:
+    return len(
+        _IMAGE_DATA.sub(r"\1", json.dumps(request, ensure_ascii=False)).encode(errors="replace")
+    )
 
 
 def _find_base_url(url: str, endpoint: str) -> str:

@@ -18,7 +18,7 @@ from peer.platform import workspace_tools
 from peer.platform.programs import find_program
 from soma_protocol.records import field_names
 
-_READ_TOOLS = ("read_file", "list_files", "search_files")
+_READ_TOOLS = ("read_file", "search_files")
 # By their names in `work.tools`. A rule such as `Bash(make:*)` is not enforced, so it grants
 # nothing.
 _GRANTED_TOOLS = {"Bash": "shell", "Edit": "edit_file", "Write": "write_file"}

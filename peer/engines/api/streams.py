@@ -155,7 +155,8 @@ class _OpenAIStream(ReplyStream):
         return self._response | {"choices": [{"message": message, "finish_reason": self._reason}]}
 
     def _merge_event(self, event: Json) -> None:
-        self._response |= {key: event[key] for key in ("model", "usage") if event.get(key)}
+        keys = ("model", "usage", "system_fingerprint")
+        self._response |= {key: event[key] for key in keys if event.get(key)}
         for choice in (event.get("choices") or ())[:1]:
             self._reason = get_text(choice, "finish_reason") or self._reason
             if choice.get("error") or self._reason in ("error", "abort"):

@@ -70,17 +70,15 @@ def _define_tool(name: str, description: str, required: str, **types: str) -> To
 WORKSPACE_TOOLS: Final = (
     _define_tool(
         "shell",
-        "Run a shell command. Each call starts in your working directory, and its background"
-        f" processes end with it. timeout_s is {_DEFAULT_TIMEOUT_S} by default and at most"
-        f" {_MAX_TIMEOUT_S}.",
+        "Run a shell command in your working directory. Its background processes end with it."
+        f" timeout_s: {_DEFAULT_TIMEOUT_S} by default, at most {_MAX_TIMEOUT_S}.",
         "command",
         command="string",
         timeout_s="integer",
     ),
     _define_tool(
         "read_file",
-        "Read a text file or an image. A relative path starts in your working directory. For a long"
-        " file, give the first line number as offset and the number of lines as limit.",
+        "Read a text file or an image. offset: the first line. limit: the number of lines.",
         "path",
         path="string",
         offset="integer",
@@ -100,17 +98,11 @@ WORKSPACE_TOOLS: Final = (
         replace_all="boolean",
     ),
     _define_tool(
-        "list_files",
-        "List the files below a directory, by default your working directory. glob filters them,"
-        " as in *.py.",
-        "",
-        path="string",
-        glob="string",
-    ),
-    _define_tool(
         "search_files",
-        "Find the lines that match a regular expression, in a file or below a directory.",
-        "pattern",
+        "List files, or find lines in them. pattern: a regular expression; without it, the files"
+        " are listed. path: a file or a directory, by default your working directory. glob filters"
+        " the files, as in *.py.",
+        "",
         pattern="string",
         path="string",
         glob="string",

@@ -159,6 +159,6 @@ def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[VoteRow]:
 def _format_vote(row: VoteRow) -> str:
     if result := _VOTE_RESULTS.get(row.state):
         return quote_untrusted(f"{result} ({row.id[:8]}): {row.key} = {row.value}")
-    state = "waits for your vote" if row.needs_vote else f"is {row.state}"
+    state = "waits for your `vote`" if row.needs_vote else f"is {row.state}"
     text = quote_untrusted(f"{row.key} = {row.value}\n{row.reason}".rstrip())
     return f"Proposal {row.id[:8]} from {row.sender} {state}:\n{text}"

@@ -22,7 +22,6 @@ imported when it is first used.
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Self
@@ -191,20 +190,27 @@ class Peer(PeerHandle):
             ids: The ids of sent messages.
             stage: "received", "processed" or "answer".
             timeout: The maximum time to wait, in seconds.
-            on_poll: Called every few seconds.
+            on_poll: Called after news on this machine, and otherwise every few seconds.
 
         Raises:
             TimedOutError: A message did not reach the stage in time.
         """
+        from threading import Event
+
         from peer.agents.runner.launcher import release_slot
         from peer.bus.mail.replies import wait_for_stage
         from peer.home.validation import validate_timeout
+        from peer.home.wakeups import listen_for_wakeups
         from peer.service.tick.request import request_tick
 
+        news = Event()
+        news.set()  # The first tick may start the recipient's turn.
+
         def sleep(seconds: float) -> None:
+            news.wait(seconds)
+            news.clear()
             request_tick(self.local)  # The shared folder may return before the timeout.
             on_poll()
-            time.sleep(seconds)
 
-        with release_slot(self.local):
+        with release_slot(self.local), listen_for_wakeups(self.local.folder, news.set):
             wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep)

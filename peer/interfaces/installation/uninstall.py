@@ -39,6 +39,7 @@ from peer.membership.stewards.steward_keys import delete_keychain_entries, list_
 from peer.platform import processes
 from peer.platform.deletion import delete_tree
 from peer.service.daemon.hand_back import hand_back_work_in
+from peer.service.daemon.warm_start import PREPARED_MODULE
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling import service, systemd
 from peer.service.scheduling.host import Host
@@ -216,6 +217,7 @@ def _find_processes(home: str) -> list[int]:
     modules = [
         "peer.agents.runner",
         "peer.agents.runner.sender",
+        PREPARED_MODULE,
         CHAT_MODULE,
         PING_MODULE,
         *(name for name in names if "." in name),

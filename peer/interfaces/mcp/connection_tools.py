@@ -35,13 +35,12 @@ Json = dict[str, Any]
 _MAX_NAME_CHARS = 52  # Model APIs accept 64, and agent programs add a prefix.
 _MAX_ADVICE_CHARS = 2_000
 _STATUS_CHARS = 120
+_REQUIRED_ARGUMENTS = ("connection", "method", "path")
+_WRONG_PATH_STATUSES = (404, 405)
 _OPTIONAL_ARGUMENTS = ("data", "headers", "uploads", "reason")
 _API_DESCRIPTION = (
-    "Send an HTTP request to one of your connections. Its credentials are added for you. path:"
-    " what follows the base URL, such as /orders?page=2. data: the body; JSON gets its"
-    " Content-Type. headers: each `NAME: VALUE`, for Accept, Content-Type, Depth, If-Match or"
-    " If-None-Match. uploads: a file's PATH as the body, or each FIELD=PATH in a form with data."
-    " reason: for a change, one line that tells your owner why."
+    "Send an HTTP request to a connection. path: as in its description. data: the body. reason: why"
+    " you change something. If needed, headers: NAME: VALUE, and uploads: PATH or FIELD=PATH."
 )
 
 
@@ -120,12 +119,11 @@ def _name_tool(server: str, tool: str, used_names: set[str]) -> str:
 
 
 def _call_api(toolbox: Toolbox, turn_folder: str, names: Sequence[str], arguments: Json) -> Json:
-    fields = [arguments.get(key) for key in ("connection", "method", "path")]
-    is_valid = all(field and isinstance(field, str) for field in fields) and fields[0] in names
-    if not is_valid or arguments.keys() - {"connection", "method", "path", *_OPTIONAL_ARGUMENTS}:
-        optional = ", ".join(_OPTIONAL_ARGUMENTS)
-        usage = f"Give only connection ({' or '.join(names)}), method, path, {optional}."
-        return _build_result(f"The call was not made. {usage}", is_error=True)
+    has_body = arguments.get("data") or arguments.get("uploads")
+    arguments = ({} if has_body else {"method": "GET"}) | arguments
+    fields = [arguments.get(key) for key in _REQUIRED_ARGUMENTS]
+    if problem := _describe_invalid_arguments(arguments, names):
+        return _build_result(f"The call was not made: {problem}. Call it again.", is_error=True)
     data = arguments.get("data")
     if not isinstance(data, str | None):  # Models often pass the JSON itself.
         data = exact_json.dumps(data)
@@ -134,6 +132,18 @@ def _call_api(toolbox: Toolbox, turn_folder: str, names: Sequence[str], argument
     call = Call(connection, method, path, data or "", headers)
     uploads = [*map(split_upload, _list_texts(arguments.get("uploads"), "="))]
     return _make_call(toolbox, turn_folder, call, str(arguments.get("reason") or ""), uploads)
+
+
+def _describe_invalid_arguments(arguments: Json, names: Sequence[str]) -> str:
+    if unknown := arguments.keys() - {*_REQUIRED_ARGUMENTS, *_OPTIONAL_ARGUMENTS}:
+        known = ", ".join([*_REQUIRED_ARGUMENTS, *_OPTIONAL_ARGUMENTS])
+        return f"there is no argument {min(unknown)[:40]!r}; a body goes into data. Give {known}"
+    if arguments.get("connection") not in names:
+        return f"connection must be {' or '.join(names)}"
+    for name, example in (("method", "GET or POST"), ("path", "/items/7")):
+        if not (arguments.get(name) and isinstance(arguments[name], str)):
+            return f"give {name}, such as {example}"
+    return ""
 
 
 def _list_texts(value: Any, separator: str) -> list[str]:
@@ -182,6 +192,8 @@ def _make_call(
     text = _describe_result(result)
     if result.correction:
         text = f"{CORRECTION_NOTICE}\n{quote_untrusted(result.correction)}\n{text}"
+    if result.status in _WRONG_PATH_STATUSES:
+        text += "\nCompare the method and the path with the description of this connection."
     reply = _build_result(text, is_error=is_error)
     reply["content"] += result.images
     if result.id:

@@ -120,7 +120,6 @@ def build_turn_server(
 
 
 def _add_turn_tools(toolbox: Toolbox, turn_folder: str) -> None:
-    toolbox.add(*list_operation_handlers("turn"))
     toolbox.add(*turn_tools.list_handlers(toolbox.runner.get_peer()))
     if toolbox.agent_config.reads_web:
         toolbox.add(turn_tools.read_page)

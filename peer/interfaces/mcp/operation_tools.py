@@ -20,9 +20,20 @@ from peer.interfaces.operation import (
 from peer.interfaces.parameters import Parameter
 
 
-def list_operation_handlers(kind: ServerKind) -> list[ToolHandler]:
-    """Return a handler for each operation that has a kind of server among its callers."""
-    return [_build_handler(each, kind) for each in list_tool_operations(kind)]
+def list_operation_handlers(kind: ServerKind, *, is_alone: bool = False) -> list[ToolHandler]:
+    """Return a handler for each operation that has a kind of server among its callers.
+
+    A caller that `is_alone` gets no tool with `needs_others`.
+    """
+    return [
+        _build_handler(each, kind)
+        for each in list_tool_operations(kind)
+        if not (is_alone and _find_tool(each, kind).needs_others)
+    ]
+
+
+def _find_tool(operation: Operation[Any, ..., Any], kind: ServerKind) -> Tool:
+    return next((each for each in operation.tools if kind in each.servers), Tool(()))
 
 
 def _build_handler(operation: Operation[Any, ..., Any], kind: ServerKind) -> ToolHandler:
@@ -30,7 +41,7 @@ def _build_handler(operation: Operation[Any, ..., Any], kind: ServerKind) -> Too
 
     A parameter with several values becomes one text, in which spaces or commas separate them.
     """
-    tool = next((each for each in operation.tools if kind in each.servers), Tool(()))
+    tool = _find_tool(operation, kind)
     by_name = {
         each.name: each
         for each in operation.parameters

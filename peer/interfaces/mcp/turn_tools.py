@@ -15,8 +15,9 @@ from typing import Any, Literal
 
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.files import save_to_inputs
+from peer.agents.final_text import NO_REPLY
 from peer.agents.turn import Turn
-from peer.bus.mail.exports import name_readers
+from peer.bus.mail.exports import list_linked_clusters, name_readers
 from peer.bus.mail.knowledge_bodies import add_local_topic
 from peer.bus.mail.send import Sent
 from peer.home.agent_facts import exports_insights
@@ -26,7 +27,7 @@ from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.interfaces.mcp.operation_tools import format_tool_result
+from peer.interfaces.mcp.operation_tools import format_tool_result, list_operation_handlers
 from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operation import find_operation
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights
@@ -37,6 +38,11 @@ from soma_protocol.relay import LOCAL_TOPIC
 
 PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
+_TEAM_ADVICE = (
+    "The recipient sees only these and the text. to: a name, a squad, or `all` for the best expert."
+    " The kind offer is a question that the first of a squad or all may claim. after: the id of"
+    " your question that must be done first."
+)
 _OLD_FILES = "It has the files as they were then. To send a newer version, change the text."
 
 
@@ -56,12 +62,7 @@ def send_message(
     attachments: tuple[str, ...] = (),
     team_only: bool = False,
 ) -> Iterator[str]:
-    """Start a conversation with a teammate, a squad or your owner. `all` asks the best expert.
-
-    kind: question if you need an answer or a result, note if not, offer for a question that the
-    first of a squad or all may claim. after: the id of your question that must be done first. goal:
-    the id of the goal it serves. The recipient sees only `text` and attachments: paths of files.
-    """
+    """Write to another member. kind: question if you need an answer. attachments: paths."""
     if team_only and "@" in peer.local.short_name(to):
         raise UsageError(f"{to} is not in your team", "name a teammate, or leave out team_only")
     is_to_team = to == "all" and kind == "question" and not after
@@ -90,7 +91,7 @@ def send_message(
 def reply(
     peer: Peer, id: str, text: str, *, fyi: bool = False, attachments: tuple[str, ...] = ()
 ) -> Iterator[str]:
-    """Reply to a message by its id, now. Your final text needs no call, but cannot carry files.
+    """Answer a message early, or with files. Your final text needs no call.
 
     fyi: true if the recipient need not be woken. attachments: paths of files.
     """
@@ -98,6 +99,7 @@ def reply(
     result = reply_operation.run(peer.local, arguments)
     yield from format_tool_result(result)
     yield from [_OLD_FILES] if result.value.is_duplicate and attachments else []
+    yield f"If that was all that you had to say, end your turn with only {NO_REPLY}."
 
 
 def _describe_sent(sent: Sent) -> str:
@@ -113,7 +115,7 @@ def _describe_readers(sent: Sent) -> str:
 
 
 def read_message(peer: Peer, id: str) -> Iterator[str]:
-    """Show the whole of a message or insight, by its id, with the paths of its files."""
+    """Show the whole of a message or insight that is cut. It also gives the paths of its files."""
     text = open_turn(peer).read(id)
     yield UNTRUSTED_NOTICE
     yield quote_untrusted(text)
@@ -131,7 +133,7 @@ def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
 
 
 def read_document(peer: Peer, path: str, part: int = 1) -> Iterator[str]:
-    """Read a PDF file or a spreadsheet (xlsx, xls, ods) as text. part: which part of a long one."""
+    """Read a PDF file or a spreadsheet. It can be xlsx, xls or ods. part: of a long one."""
     return _quote_part(open_turn(peer).read_document(path), part)
 
 
@@ -145,7 +147,7 @@ def _quote_part(text: str, part: int) -> Iterator[str]:
 
 
 def withdraw_call(peer: Peer, id: str) -> Iterator[str]:
-    """Take back one of your calls that still waits for your owner's approval."""
+    """Withdraw a call that still waits for approval."""
     open_turn(peer).withdraw_call(id)
     yield "Withdrawn. It was not made, and your owner is no longer asked."
 
@@ -158,12 +160,12 @@ def share_insight(
     supersedes: str = "",
     team_only: bool = False,
 ) -> Iterator[str]:
-    """Publish one verified fact or lesson for others, but never a customer's details.
+    """Publish one verified fact or lesson for others. Never give a customer's details.
 
     topics: words, separated by spaces. confidence: 0 to 1. supersedes: if a fact has changed or you
     erred, the ids of your own insights that this replaces; `recall` finds them.
     """
-    words = topics.replace(",", " ").split()
+    words = topics.lower().replace(",", " ").split()
     chosen = add_local_topic(words) if team_only else words
     ids = supersedes.replace(",", " ").split()
     sent = peer.share(text, topics=chosen, confidence=confidence, supersedes=ids, everywhere=True)
@@ -193,18 +195,19 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
 def requests(
     peer: Peer, action: Literal["list", "show", "cancel", "retry", "take"] = "list", id: str = ""
 ) -> Iterator[str]:
-    """List your open requests and those that you have started, or act on one by its id.
+    """List your open requests and routines, or act on a request.
 
-    To add to one that you have started, `reply` to its id. take claims an offer.
+    They include those that you have started; `reply` to its id to add to one. take claims an offer.
     """
-    operation = find_operation(f"request {action}")
-    assert operation is not None
-    arguments = {} if action == "list" else {"id": id or None}
-    return format_tool_result(operation.run(peer.local, arguments))
+    names = [f"request {action}", *(["routine list"] if action == "list" else [])]
+    for operation in map(find_operation, names):
+        assert operation is not None
+        arguments = {} if action == "list" else {"id": id or None}
+        yield from format_tool_result(operation.run(peer.local, arguments))
 
 
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
-    """Optionally record what you did, for your next turns and your owner's log.
+    """Record a summary, or a time to follow up. It is for your next turns and your owner's log.
 
     follow_up: a delay such as 30m, 2h or 1d, if you must be woken again without a message.
     """
@@ -214,32 +217,45 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
 
 
 def list_handlers(peer: Peer) -> list[ToolHandler]:
-    """Return the tools of an agent. Those whose text could cross a link name its readers."""
-    is_exported = exports_insights(peer.local.home)
-    readers = name_readers(peer.local, is_exported=is_exported)
+    """Return the core's tools for an agent, without the tools and parameters that it cannot use.
+
+    Those whose text could cross a link name its readers.
+    """
+    local, briefing = peer.local, open_turn(peer).briefing
+    is_exported = exports_insights(local.home)
+    has_others = briefing.has_teammates or bool(list_linked_clusters(local))
+    readers = name_readers(local, is_exported=is_exported)
     readers += ", unless you set team_only" if is_exported else ""
-    reach = "searches distant clusters' knowledge, and " if is_searched_above(peer.local) else ""
+    reach = "searches distant clusters' knowledge, and " if is_searched_above(local) else ""
+    advice, unused = [], [] if is_exported else ["team_only"]
+    if has_others:
+        advice += [_TEAM_ADVICE, f"A question to `all` {reach}is for {readers}."]
+    if briefing.goals:
+        advice.append("goal: the id of the goal it serves.")
+    unused += ["after"] * (not has_others) + ["goal"] * (not briefing.goals)
+    is_alone = not (has_others or briefing.insights or any(briefing.sections.values()))
     return [
-        _add_readers(send_message, f"A question to `all` {reach}is for {readers}.", is_exported),
+        *list_operation_handlers("turn", is_alone=is_alone),
+        _adapt_tool(send_message, advice, unused),
         reply,
         read_message,
         read_document,
-        _add_readers(share_insight, f"It is for {readers}.", is_exported),
+        _adapt_tool(share_insight, [f"It is for {readers}."], unused),
         recall,
         requests,
         finish,
     ]
 
 
-def _add_readers(handler: ToolHandler, sentence: str, has_choice: bool) -> ToolHandler:
-    """Return a tool with a longer description. It keeps `team_only` only if it `has_choice`."""
+def _adapt_tool(handler: ToolHandler, sentences: list[str], unused: list[str]) -> ToolHandler:
+    """Return a tool with more sentences in its description, and without some parameters."""
 
     @wraps(handler)
     def tool(*args: Any, **kwargs: Any) -> Iterable[str]:
         return handler(*args, **kwargs)
 
     full = signature(handler, eval_str=True)
-    kept = [each for each in full.parameters.values() if has_choice or each.name != "team_only"]
+    kept = [each for each in full.parameters.values() if each.name not in unused]
     tool.__signature__ = full.replace(parameters=kept)  # type: ignore[attr-defined]
-    tool.__doc__ = f"{getdoc(handler)} {sentence}"
+    tool.__doc__ = " ".join([getdoc(handler) or "", *sentences])
     return tool

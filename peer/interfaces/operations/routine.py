@@ -28,11 +28,8 @@ from soma_protocol.errors import UsageError
         Tool(
             ["turn"],
             "add_routine",
-            "Set a reminder, which keeps this request open, or recurring work. Make `text` a"
-            " complete instruction; your final text then goes to your owner, or to the colleague"
-            " who asked. Give either `at`"
-            " (once, local time: 'friday 09:00', '2027-03-05 14:30', or a delay: 30m, 2d) or"
-            " `every` (6h, or cron in local time: '0 9 * * mon').",
+            "Set a reminder. text: what to do then. at: when, as a delay such as 30m or 3d, or"
+            " 'friday 09:00'. Leave out every, unless the work repeats (6h, or cron).",
         )
     ],
     examples=[
@@ -72,7 +69,6 @@ def _format_added(peer: LocalPeer, routine: RoutineStatus) -> Iterator[str]:
 @operation(
     "routine list",
     callers=("agent",),
-    tools=[Tool(["turn"], "list_routines", "List your routines and reminders, with their names.")],
     is_query=True,
     examples=["peer routine list"],
 )

@@ -1,7 +1,8 @@
 """The conversation with an agent on any of its owner's machines, as a source for the view.
 
 Each poll reads the running turn's steps. The mail, the approvals and the agent's state cost more,
-and are read when the host's database or the turn has changed, and otherwise once a second.
+and are read when a database or the turn has changed. Otherwise they are read every second while
+something is under way, and rarely while the chat is idle.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ _OUTPUT_LINES = 5
 _DRAFT_COLUMNS = 72
 _MAX_STEP_CHARS = 220
 _RELOAD_INTERVAL_MS = 1_000
+_IDLE_RELOAD_INTERVAL_MS = 15_000
 _FETCH_INTERVAL_MS = 3_000
 _HINTS = {
     "starts": "A message starts a request.",
@@ -89,7 +91,7 @@ class AgentConversation(Conversation):
         self._approvals: list[Approval] = []
         # A command's output usually becomes its answer, so it stays out of the transcript.
         self._output: deque[tuple[int, str]] = deque(maxlen=_OUTPUT_LINES)
-        self._next_fetch_ms = 0
+        self._next_fetch_ms = self._next_reload_ms = 0
         self._open_turn = 0  # The turn that a cancellation would end.
         self._last_step = ""
         self._sent_id = ""
@@ -108,15 +110,25 @@ class AgentConversation(Conversation):
             self._steered_ids |= steered
             if not self._is_first_poll:
                 self._notify(f"the running turn has taken {format_count(len(steered), 'message')}")
-        period = self.host.clock.monotonic_ms() // _RELOAD_INTERVAL_MS
-        version = (self.host.home.db.get_data_version(), live.turn, period)
-        if version != self._version or not self._has_editor:
+        now_ms = self.host.clock.monotonic_ms()
+        # This process's own decisions change the stamp through `request_update`.
+        stamp = self.host.home.db.get_change_stamp("key_value")
+        version = (stamp, self._watch.get_data_version(), live.turn)
+        if version != self._version or now_ms >= self._next_reload_ms or not self._has_editor:
             self._reload(live.turn)
             self._version = version
+            is_idle = live.turn is None and not self._is_answer_awaited()
+            interval_ms = _IDLE_RELOAD_INTERVAL_MS if is_idle else _RELOAD_INTERVAL_MS
+            self._next_reload_ms = now_ms + interval_ms
         entries, self._entries = self._entries, []
         output = [text for turn, text in self._output if turn == live.turn]
         output += textwrap.wrap(live.draft, _DRAFT_COLUMNS)[-_OUTPUT_LINES:]
-        return Update(entries, self._status._replace(output=output), self._list_approvals())
+        return Update(entries, self._status._replace(output=output), self._approvals)
+
+    def _is_answer_awaited(self) -> bool:
+        """Return whether the last message is this chat's, and nothing keeps the agent from it."""
+        is_last = any(message.id == self._sent_id for message in self._messages[-1:])
+        return is_last and not (self._approvals or self._agent.reason)
 
     def _notify(self, text: str) -> None:
         self._entries.append(Entry("notice", text))
@@ -126,6 +138,7 @@ class AgentConversation(Conversation):
             self._fetch_state()
         self._agent = find_agent(self.host, self._name)
         self._load_turns()
+        self._approvals = [each for each in list_pending(self.host) if each.agent == self._name]
         self._messages = conversation.list_conversation(self.host, self._name, MAX_MESSAGES)
         question = conversation.find_open_question(self.host, self._name, self._messages)
         earlier = list(self._skip_history(question)) if self._is_first_poll else []
@@ -153,12 +166,6 @@ class AgentConversation(Conversation):
             request_update(host)
         interval_ms = max(_FETCH_INTERVAL_MS, get_pace(host).poll_ms)
         self._next_fetch_ms = host.clock.monotonic_ms() + interval_ms
-
-    def _list_approvals(self) -> list[Approval]:
-        self._approvals = [
-            approval for approval in list_pending(self.host) if approval.agent == self._name
-        ]
-        return self._approvals
 
     def _load_turns(self) -> None:
         with open_agent_records(self.host, self._name) as agent:
@@ -244,7 +251,7 @@ class AgentConversation(Conversation):
         waiting = f"{format_count(agent.waiting_messages, 'message')} not taken up yet"
         if turn is not None:
             return f"{agent.name} is working" + (f"; {waiting}" if agent.waiting_messages else "")
-        if question or self._list_approvals():
+        if question or self._approvals:
             return f"{agent.name} waits for you"
         if unfinished and unfinished.outcome != "running":
             is_failed = unfinished.outcome == "failed"

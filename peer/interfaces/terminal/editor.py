@@ -59,9 +59,9 @@ class Status(NamedTuple):
 
 
 class UserInput(NamedTuple):
-    """An action of the user, with the status that was on the screen at that moment."""
+    """An action of the user, with the status that was on the screen then, or a wakeup."""
 
-    action: Literal["submit", "cancel", "leave"]
+    action: Literal["submit", "cancel", "leave", "wakeup"]
     status: Status
     text: str = ""
 

@@ -18,17 +18,18 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from queue import Empty
+from threading import Event
 from typing import Literal, NamedTuple
 
 import click
 
 from peer.agents.requests.board import RequestSummary
 from peer.bus.mail.message import MessageAction, describe_actions
-from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare
 from peer.home.storage.paths import expand_user_path
 from peer.home.text import JsonModel, Row, format_count
+from peer.home.wakeups import listen_for_wakeups
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_actions
@@ -46,7 +47,8 @@ from soma_protocol.records import record
 
 __all__ = ["Conversation", "Entry", "Status", "Update", "run_view"]
 
-POLL_INTERVAL_MS = 200
+POLL_INTERVAL_MS = 200  # While work is running. News on this machine wakes the view at once.
+IDLE_POLL_INTERVAL_MS = 1_000
 SYNC_INTERVAL_MS = 1_000
 REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new entry.
 ABSENCE_MS = 300_000  # After so long without a key, a printed message may not have been read.
@@ -217,15 +219,17 @@ class _PipeView:
         self._warning = ""
         self._question = ""
         self._output: list[str] = []
+        self._news = Event()
 
     def run(self) -> None:
         try:
-            self._show_news()
-            for data in sys.stdin.buffer:
-                if text := data.decode("utf-8-sig", "surrogateescape").rstrip():
-                    self._conversation.send(text, (), self._question)
-                    self._wait(is_input_over=False)
-            self._wait(is_input_over=True)
+            with listen_for_wakeups(self._conversation.host.folder, self._news.set):
+                self._show_news()
+                for data in sys.stdin.buffer:
+                    if text := data.decode("utf-8-sig", "surrogateescape").rstrip():
+                        self._conversation.send(text, (), self._question)
+                        self._wait(is_input_over=False)
+                self._wait(is_input_over=True)
         finally:
             if self._options.json:
                 output.print_json(self._unconfirmed)
@@ -244,7 +248,8 @@ class _PipeView:
                     f"nothing has arrived for {REPLY_TIMEOUT_MS // 60_000} minutes",
                     "nothing was cancelled, so run this command later without input",
                 )
-            sleep_ms(SYNC_INTERVAL_MS // 2)
+            self._news.wait(SYNC_INTERVAL_MS / 2_000)
+            self._news.clear()
 
     def _show_news(self) -> bool:
         if (warning := request_tick(self._conversation.host)) != self._warning:
@@ -296,6 +301,7 @@ class _TerminalView:
         self._typed_at_ms = self._host.clock.wall_ms()
         self._next_sync_ms = 0
         self._is_open = True
+        self._is_woken = False
 
     def run(self) -> None:
         if isinstance(share := self._host.raw_share, WatchdogShare):
@@ -306,11 +312,13 @@ class _TerminalView:
         click.echo(
             output.dim("  /help lists the commands. Ctrl-C offers to cancel. Ctrl-D leaves.")
         )
-        with self._editor.open():
+        with self._editor.open(), listen_for_wakeups(self._host.folder, self._wake):
             while self._is_open:
+                self._is_woken = False
                 self._refresh()
+                interval_ms = POLL_INTERVAL_MS if self._status.is_busy else IDLE_POLL_INTERVAL_MS
                 try:
-                    self._handle(self._editor.inputs.get(timeout=POLL_INTERVAL_MS / 1000))
+                    self._handle(self._editor.inputs.get(timeout=interval_ms / 1000))
                 except Empty:
                     continue
                 except SomaError as error:
@@ -320,6 +328,11 @@ class _TerminalView:
             self._notify(f"not sent: {self._list_files()}")
         if self._status.work:
             self._notify(f"leaving does not cancel {self._status.work}")
+
+    def _wake(self) -> None:
+        if not self._is_woken:  # A flood of wakeups must not delay the user's input.
+            self._is_woken = True
+            self._editor.inputs.put(UserInput("wakeup", self._status))
 
     def _refresh(self) -> None:
         """Print the news and update the status. An error is shown there for as long as it lasts."""
@@ -385,6 +398,8 @@ class _TerminalView:
         return code
 
     def _handle(self, typed: UserInput) -> None:
+        if typed.action == "wakeup":
+            return
         if typed.action == "leave":
             self._leave()
         elif typed.action == "cancel":

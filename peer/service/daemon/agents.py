@@ -22,6 +22,7 @@ from peer.agents.runner.launcher import is_tick_needed
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.service.daemon.warm_start import WarmStarter
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.tick.agents import share_heartbeats
 from peer.service.tick.runner import run_monitored_tick
@@ -60,6 +61,8 @@ class HostedAgents:
         self._feed_heads: list[object] = []
         self._watches = FolderWatches()
         self._next_poll_ms = 0
+        self._is_poll_requested = False
+        self._starter = WarmStarter(host.folder) if host.folder else None
 
     @property
     def folders(self) -> set[str]:
@@ -68,9 +71,16 @@ class HostedAgents:
 
     def scan(self) -> None:
         """Note the agents for which a file has arrived. Raise `ShareError` during an outage."""
+        if self._is_poll_requested:  # The loop limits the rate of its scans.
+            self._is_poll_requested = False
+            self._next_poll_ms = 0
         self._due.update(
             folder for folder, agent in self._agents.items() if agent.scanner.has_new_files()
         )
+
+    def request_poll(self) -> None:
+        """Read the agents' databases after the next scan. Any thread may call this."""
+        self._is_poll_requested = True
 
     def schedule_all(self) -> None:
         """Have `tick_due` tick every agent."""
@@ -174,12 +184,17 @@ class HostedAgents:
 
     def _open(self, folder: str) -> _Agent:
         peer = open_hosted_agent(self._host, folder)
+        if self._starter is not None:
+            self._starter.prepare()
+            peer.start_warm = self._starter.start
         self._agents[folder] = _Agent(peer, FolderScanner(peer))
         self._due.add(folder)
         return self._agents[folder]
 
     def close(self) -> None:
-        """Close the agents' databases, and stop watching their folders."""
+        """Close the agents' databases, end the prepared process, and stop watching folders."""
+        if self._starter is not None:
+            self._starter.close()
         self._watches.close()
         self._watch_mail(set())
         while self._agents:

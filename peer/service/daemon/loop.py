@@ -22,6 +22,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import UnsentMonitor
 from peer.home.storage.paths import is_git_url, is_nats_url
 from peer.home.tick_report import TickReport
+from peer.home.wakeups import listen_for_wakeups
 from peer.service.daemon.agents import HostedAgents
 from peer.service.daemon.alerts import FeedTracker
 from peer.service.daemon.bridges import HostedBridges
@@ -113,11 +114,17 @@ class DaemonLoop:
         """
         self._peer.is_resident = True
         try:
-            return self._run_ticks()
+            with listen_for_wakeups(self._peer.folder, self._wake):
+                return self._run_ticks()
         finally:
             self._peer.is_resident = False
             self._agents.close()
             self._bridges.close()
+
+    def _wake(self) -> None:
+        self._agents.request_poll()
+        self.change_notified = True  # A network drive may report no change at all.
+        self._waiter.wake()
 
     def _run_ticks(self) -> bool:
         reason: str | None = "start"

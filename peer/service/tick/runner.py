@@ -30,6 +30,7 @@ from peer.home.storage.join_files import is_joining
 from peer.home.storage.paths import DATABASE_FILE
 from peer.home.storage.problems import Problem
 from peer.home.tick_report import TickReport
+from peer.home.wakeups import wake_listeners
 from peer.service.tick.channels import CHANNEL_JOBS
 from peer.service.tick.jobs import Tick
 from peer.service.tick.phases import run_locked_tick
@@ -73,6 +74,8 @@ def run_monitored_tick(
                 refresh_documents(peer)
             start_turn(peer, AGENT_TICKER)
     finally:
+        if any(getattr(report, name) for name in COUNTER_NAMES):
+            wake_listeners(peer.folder)
         _start_background_work(Tick(peer, report, is_alone=is_alone))
     return report
 

@@ -30,7 +30,8 @@ from soma_protocol import canonical
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.home.local_peer import LocalPeer
+    from peer.home.wakeups import wake_listeners
+from peer.home.local_peer import LocalPeer
 
 ID_CHARS = 8
 ROUTINE_PREFIX = "the routine "  # It starts `Approval.requester` for a routine's run.
@@ -202,6 +203,7 @@ def request_update(peer: LocalPeer) -> None:
     if not peer.is_ticking:
         with peer.home.db.atomic(durable=False):
             peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+        wake_listeners(peer.folder)
 
 
 def request_rule_update(peer: LocalPeer) -> None:

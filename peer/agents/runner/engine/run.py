@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
 
+from peer.agents.briefing.prompt import split_briefing
 from peer.agents.definition.engine_options import (
     find_answer_problem,
     find_engine_problem,
@@ -90,14 +91,11 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             return _EngineChain(turn, protection, TurnPrompt(rules, turn.read_briefing())).run()
         if not config.is_unconfined:
             protection = _protect_files(turn, workspace, user_path, stack)
+        rules, request = split_briefing(turn.read_briefing())
+        directory_rules = _describe_directory(turn) + _describe_folders(turn)
         prompt = TurnPrompt(
-            "\n\n".join(
-                [
-                    *workspace.format_instructions(),
-                    _describe_directory(turn) + _describe_folders(turn),
-                ]
-            ),
-            "\n\n".join([*workspace.format_notes(), turn.read_briefing()]),
+            "\n\n".join([rules, directory_rules, *workspace.format_instructions()]),
+            "\n\n".join([*workspace.format_notes(), request]),
         )
         chain = _EngineChain(turn, protection, prompt)
         result = chain.run()
@@ -156,14 +154,10 @@ def _describe_directory(turn: RunningTurn) -> str:
     targets = [f"the package registry {name}" for name in config.packages]
     targets += [*turn.host.settings[WORK].hosts.split(), *config.hosts]
     targets += [f"localhost:{port}" for port in config.ports]
-    reach = f"only {', '.join(targets)}" if targets else "no host, not even a package registry"
+    reach = f"only {', '.join(targets)}" if targets else "no host"
     return (
-        "# Your directory\nYou can write your working directory, except instructions, skills and"
-        " settings; those that are empty are only placeholders. Your owner's other files are"
-        " hidden from you, and seem not to exist."
-        f" Commands can reach {reach}. Your"
-        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port,"
-        " --package, --read or --write."
+        "# Your directory\nYou can write it, except instructions, skills and settings. Your owner's"
+        f" other files are hidden, and shell commands reach {reach}, unless your owner allows more."
     )
 
 

@@ -26,6 +26,7 @@ from peer.engines.selection.engines import get_engine, select_engine_variables
 from peer.engines.selection.ranking import is_model_name
 from peer.engines.settings import WORK
 from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
+from peer.engines.unparsed_calls import is_call_alone
 from peer.home.caller import TURN_VARIABLE
 from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
@@ -34,7 +35,7 @@ from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line
 from peer.home.version import python_command
 from peer.platform.deletion import delete_tree
-from peer.platform.process_trees import tie_process_tree
+from peer.platform.process_trees import discard_spare, tie_process_tree
 from soma_protocol.records import record, replace
 
 # This uses up a retry, or one costly message would take the whole budget of every day.
@@ -47,6 +48,7 @@ MAX_IDLE_MS = 20 * 60_000
 MAX_RETRY_MS = 20_000
 _BUDGET_GRACE_MS = 1_000  # Some programs report their usage just before their answer.
 _MAX_RESULT_CHARS = 1_000  # Of a tool's result in the log.
+_UNPARSED_CALL = "its model wrote a tool call as text, so that was not run; try another model"
 _RESUMED = (
     "Your turn was interrupted, and continues now. Below is its current briefing. Do not repeat"
     " anything that is already done."
@@ -59,7 +61,7 @@ class TurnPrompt:
 
     Attributes:
         instructions: The part that stays the same from turn to turn, so a provider can cache it.
-        request: The notes and the briefing.
+        request: The notes and the rest of the briefing.
     """
 
     instructions: str
@@ -255,6 +257,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         name = turn.variables[TURN_VARIABLE]
         launch = self.engine.launch(request)
         process = start_process(starter, launch, name, None, on_stderr, TURN_VARIABLE)
+        discard_spare()
         try:
             self._cleanup.enter_context(tie_process_tree(process.pid))
         except OSError:
@@ -295,7 +298,10 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         if self._is_steered:
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         # A model may take the text beside its last call for its answer, and then say nothing.
-        return replace(event, answer=event.question or event.answer or self._last_message)
+        answer = event.question or event.answer or self._last_message
+        if is_call_alone(answer) and not event.error:
+            return replace(event, answer="", error=_UNPARSED_CALL)
+        return replace(event, answer=answer)
 
     def handle_event(self, event: EngineEvent) -> None:
         """Record an event in the journal, the log, the steps and the turn's usage."""

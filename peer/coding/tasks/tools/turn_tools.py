@@ -35,7 +35,7 @@ def add_task(
     attach: tuple[str, ...] = (),
     risky: bool = False,
 ) -> Iterator[str]:
-    """Give long work or a code change to a task, which sees only `text` and only returns a result.
+    """Give long work or a code change to a task. It sees only `text` and only returns a result.
 
     repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
     kind: report if it changes no file, as in a review. attach: files of your directory to read.
@@ -91,7 +91,7 @@ class _WithoutRepository:
         attach: tuple[str, ...] = (),
         risky: bool = False,
     ) -> Iterator[str]:
-        """Give long work to a task, which sees only `text` and only returns a result.
+        """Give long work to a task. It sees only `text` and only returns a result.
 
         goal: the id of the goal it serves. method: a skill. budget: dollars.
         kind: report if it changes no file. attach: files of your directory to read.

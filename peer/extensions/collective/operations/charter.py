@@ -33,6 +33,7 @@ from peer.interfaces.sending import report_sent
             "propose",
             "Put a decision on how the team works to its vote. This counts as your yes. key: one "
             "lower-case word for the subject, such as release-day. value: the decision, one line.",
+            needs_others=True,
         )
     ],
     publishes=True,
@@ -68,7 +69,7 @@ def _describe_next_step(peer: LocalPeer, sent: Sent) -> Iterator[str]:
 @operation(
     "charter vote cast",
     callers=["agent", "form"],
-    tools=[Tool(["turn"], "vote", "Cast a final ballot on a proposal.")],
+    tools=[Tool(["turn"], "vote", "Cast a final ballot on a proposal.", needs_others=True)],
     examples=["peer charter vote cast k3vab2c7 yes"],
 )
 def vote(

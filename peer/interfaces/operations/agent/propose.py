@@ -21,8 +21,8 @@ from peer.interfaces.parameters import Param
         Tool(
             ["turn"],
             "propose_change",
-            "Ask your owner to change your instructions (path: AGENTS.md) or a skill"
-            " (skills/NAME/SKILL.md, whose first line says when to use it). `text` is appended,"
+            "Ask your owner to change your instructions, skills or setup. path: AGENTS.md, or"
+            " skills/NAME/SKILL.md, whose first line says when to use it. `text` is appended,"
             " or replaces the exact passage `old`. For routines, settings or a new agent, first"
             " give only the path agent.toml.",
         )

@@ -233,6 +233,7 @@ def ask(
             "Rate another's insight that you checked. helped: it is right. outdated: it was true, "
             "but the fact has changed; its author keeps its score. wrong: it was never true; its "
             "author's score falls. reason: your evidence.",
+            needs_others=True,
         )
     ],
     publishes=True,

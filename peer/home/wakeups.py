@@ -1,0 +1,94 @@
+"""Wake the processes of a machine that wait for its peer or its agents to have news (WAKE-LOCAL).
+
+The service, `peer chat` and `peer send --wait` listen. Each has a UDP port on the loopback
+interface, which works alike on every system, and holds a locked file with that port in its name.
+A wakeup is an empty datagram, and only a hint: a listener then reads its database, and also does
+that from time to time without one. So no failure here is reported.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+
+from peer.home import lock
+from peer.home.agent_facts import find_host_folder
+from peer.home.storage.paths import make_private_folder
+from soma_protocol.errors import HomeError
+
+_FOLDER = "listeners"  # In the host's directory. Each file is named `PID.PORT`.
+_ADDRESS = "127.0.0.1"
+
+
+def wake_listeners(folder: str | None) -> None:
+    """Wake all other processes that listen to a peer, given its directory or None."""
+    with suppress(HomeError, OSError):
+        ports = list(_list_ports(_locate(folder))) if folder else []
+        for port in ports:
+            import socket  # Most commands find no listener.
+
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+                sender.sendto(b"", (_ADDRESS, port))
+
+
+@contextmanager
+def listen_for_wakeups(folder: str | None, on_wakeup: Callable[[], object]) -> Iterator[None]:
+    """Call a function from another thread for each wakeup, until the block ends.
+
+    Args:
+        folder: The directory of a host or of one of its agents, or None for an in-memory peer.
+        on_wakeup: It must return at once.
+    """
+    with ExitStack() as stack:
+        if folder is not None:
+            with suppress(HomeError, OSError):  # A sandbox may have no writable home.
+                _start_listener(_locate(folder), on_wakeup, stack)
+        yield
+
+
+def _locate(folder: str) -> str:
+    return os.path.join(find_host_folder(folder) or folder, _FOLDER)
+
+
+def _list_ports(directory: str) -> Iterator[int]:
+    for name in os.listdir(directory):
+        pid, _, port = name.partition(".")
+        if pid != str(os.getpid()) and port.isdecimal() and lock.is_held(directory, name):
+            yield int(port)
+
+
+def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: ExitStack) -> None:
+    import socket
+    from threading import Event, Thread
+
+    make_private_folder(directory)
+    receiver = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+    receiver.bind((_ADDRESS, 0))
+    name = f"{os.getpid()}.{receiver.getsockname()[1]}"
+    stack.callback(_delete_unheld_files, directory)
+    stack.enter_context(lock.hold_lock(directory, name))
+    _delete_unheld_files(directory)  # Those of killed processes.
+    closed = Event()
+
+    def receive() -> None:
+        with suppress(OSError):
+            while receiver.recvfrom(1) and not closed.is_set():
+                on_wakeup()
+
+    def stop() -> None:
+        closed.set()
+        with suppress(OSError):
+            receiver.sendto(b"", receiver.getsockname())
+            thread.join(1)
+
+    thread = Thread(target=receive, name="wakeups", daemon=True)
+    thread.start()
+    stack.callback(stop)
+
+
+def _delete_unheld_files(directory: str) -> None:
+    with suppress(HomeError, OSError):
+        for name in os.listdir(directory):
+            if not lock.is_held(directory, name):
+                os.unlink(os.path.join(directory, name))

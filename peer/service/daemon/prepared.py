@@ -1,0 +1,98 @@
+"""Entry point of a daemon's prepared process, from which its turns start without imports (WARM-1).
+
+It reads one request on each line of stdin, confirms it with a line on stdout, and ends with stdin.
+It opens no home. A child reads each request, so that no variable of a turn enters this process
+either. Where forking is unsafe, this process itself runs its only request.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import signal
+import sys
+from contextlib import suppress
+from importlib import import_module
+from select import select
+
+from peer.home.version import python_command
+from peer.platform import forking, process_trees
+from peer.platform.forking import ModuleRun
+
+_MODULES = (
+    "peer.agents.runner.__main__",
+    "peer.agents.runner.check",
+    "peer.agents.runner.sender",
+    "peer.agents.runner.lifecycle",
+    "peer.agents.runner.engine.run",
+    "peer.agents.live.steering",
+    "peer.agents.live.steps",
+    "peer.engines.api.__main__",
+    "peer.interfaces.mcp.main",
+)
+
+
+def load_modules() -> None:
+    """Import the code that most turns need."""
+    for name in _MODULES:
+        import_module(name)
+
+
+def _fork_for_next_request() -> int:
+    """Serve requests. Return only in a child, with a descriptor to close once it has read one."""
+    signal.signal(signal.SIGCHLD, lambda *_: _reap_children())
+    while select([sys.stdin], [], []):
+        reader, writer = os.pipe()
+        if not os.fork():
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            os.close(reader)
+            os.setsid()
+            return writer
+        os.close(writer)
+        if not os.read(reader, 1):  # The input has ended, or a child has left half a request.
+            break
+        os.close(reader)
+    sys.exit()
+
+
+def _reap_children() -> None:
+    with suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+
+
+def _read_request() -> tuple[ModuleRun, str]:
+    """Return the next request and the module of its spare process, or exit without one."""
+    if not (line := sys.stdin.buffer.readline()):
+        os._exit(0)
+    *fields, spare_module = json.loads(line)
+    return ModuleRun(*fields), spare_module
+
+
+def main() -> None:
+    """Load the modules, and run each request in a process of its own."""
+    forking.set_title(sys.orig_argv[:-1])
+    load_modules()
+    gc.collect()
+    gc.freeze()  # The pages of these objects then stay shared with the children.
+    confirmation = _fork_for_next_request() if forking.CAN_FORK else None
+    run, spare_module = _read_request()
+    if confirmation is not None:
+        os.write(confirmation, b"\n")
+        os.close(confirmation)
+    os.write(sys.stdout.fileno(), b"\n")
+    with open(os.devnull, "r+b") as nothing:
+        for stream in (sys.stdin, sys.stdout):
+            os.dup2(nothing.fileno(), stream.fileno())
+    run.adopt()
+    if spare_module and forking.CAN_FORK:
+        with suppress(OSError):  # The engine then starts as without the service.
+            process_trees.keep_spare(
+                forking.SpareProcess(python_command(spare_module), spare_module)
+            )
+    run.run()
+
+
+if __name__ == "__main__":
+    main()

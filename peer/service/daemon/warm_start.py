@@ -1,0 +1,102 @@
+"""Start the turns, checks and senders of a daemon's agents from its prepared process (WARM-1).
+
+That process has only the variables that Python reads when it starts, none of which is a secret. It
+is replaced when one of them changes, or when a package is installed or upgraded (WARM-2). If it
+fails, the caller starts a new interpreter, as a scheduled tick does.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+
+from peer.engines.environment import build_user_environment
+from peer.home.processes.subprocesses import ProcessPipes
+from peer.home.storage.paths import get_home_root
+from peer.home.version import PEER_COMMAND, python_command
+from peer.platform.forking import CAN_FORK, TITLE_PADDING, ModuleRun
+from peer.platform.process_trees import start_background_process
+from peer.service.daemon.upgrade import is_installation_replaced
+
+PREPARED_MODULE = "peer.service.daemon.prepared"
+CONFIRMATION_TIMEOUT_S = (
+    6  # It includes the imports, and is half the time that a turn has to start.
+)
+_STARTUP_NAMES = ("HOME", "USERPROFILE", "APPDATA", "SYSTEMROOT", "PATH", "PEER_HOME", "LANG", "TZ")
+_STARTUP_PREFIXES = ("LC_", "LD_", "DYLD_", "OPENSSL_", "PYTHONUSERBASE")
+
+
+class WarmStarter:
+    """The prepared process of one host."""
+
+    def __init__(self, host_folder: str) -> None:
+        """Start no process yet."""
+        self._folder = host_folder
+        self._pipes: ProcessPipes | None = None
+        self._processes: list[subprocess.Popen[bytes]] = []  # The last one has the pipes.
+        self._stamp: object = None
+
+    def prepare(self) -> None:
+        """Start the prepared process, unless one was started under the present conditions."""
+        self._prepare(build_user_environment(get_home_root(self._folder)))
+
+    def start(self, command: Sequence[str], directory: str, spare_module: str = "") -> bool:
+        """Run a detached command of the user, and return False if the caller has to do that.
+
+        Args:
+            command: A result of `python_command`, and its arguments. It may be run twice.
+            directory: Its working directory.
+            spare_module: A module that it is likely to start; see `keep_spare`.
+        """
+        environment = build_user_environment(get_home_root(self._folder))
+        self._prepare(environment)
+        if self._pipes is None:
+            return False
+        run = ModuleRun(command, command[len(PEER_COMMAND) - 1], directory, environment)
+        self._pipes.write(f"{json.dumps([*run, spare_module])}\n".encode())
+        with closing(
+            self._pipes.read_chunks(CONFIRMATION_TIMEOUT_S, allow_daemons=False)
+        ) as output:
+            is_confirmed = bool((next(output, None) or (0, b""))[1])
+        if not is_confirmed:
+            self._processes[-1].kill()
+        if not (is_confirmed and CAN_FORK):
+            self.close()
+            self._prepare(environment)
+        return is_confirmed
+
+    def close(self) -> None:
+        """Let the prepared process end. The processes that it has started continue."""
+        if self._pipes is not None:
+            self._pipes.write(b"", last=True)
+        self._pipes = self._stamp = None
+
+    def _prepare(self, environment: Mapping[str, str]) -> None:
+        variables = {
+            name: value
+            for name, value in environment.items()
+            if name in _STARTUP_NAMES or name.startswith(_STARTUP_PREFIXES)
+        }
+        stamp = (variables, _stat_import_path())
+        if stamp == self._stamp and not is_installation_replaced():
+            return
+        self.close()
+        self._processes = [process for process in self._processes if process.poll() is None]
+        command = [*python_command(PREPARED_MODULE), self._folder, TITLE_PADDING]
+        with suppress(OSError):
+            process = start_background_process(command, self._folder, variables, has_pipes=True)
+            self._processes.append(process)
+            self._pipes, self._stamp = ProcessPipes(process), stamp
+
+
+def _stat_import_path() -> list[int]:
+    """Return the times at which the directories of the installed packages last changed."""
+    times_ns = []
+    for path in sys.path:
+        with suppress(OSError):
+            times_ns.append(os.stat(path).st_mtime_ns)
+    return times_ns
