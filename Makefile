@@ -53,7 +53,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-core test-rest test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types types-portable layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
-        networks sandbox postgres gitea nanobot agentdojo mail-server browser-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
+        networks sandbox postgres gitea nanobot hermes agentdojo mail-server browser-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -212,6 +212,11 @@ nanobot:  ## Install nanobot, with which the benchmark `answer` compares a turn
 	  build/nanobot/bin/python -m pip install --quiet --no-deps --no-compile \
 	    --target build/nanobot/tokenizer llama-index-core==0.14.26; }
 
+hermes:  ## Install Hermes Agent, with whose gateway the benchmark `answer` compares a turn
+	test -x $(FRAMEWORKS)/hermes/bin/pip || $(PYTHON) -m venv $(FRAMEWORKS)/hermes
+	$(FRAMEWORKS)/hermes/bin/pip --disable-pip-version-check install --quiet \
+	  hermes-agent==0.19.0 aiohttp==3.14.1
+
 agentdojo:  ## Install AgentDojo, whose calls the benchmark `permissions` sends through the rules
 	test -d build/agentdojo/installed || { $(PYTHON) -m venv build/agentdojo && \
 	  build/agentdojo/bin/python -m pip install --quiet agentdojo==0.1.35 && \
@@ -243,13 +248,11 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=$(CURDIR)/build/a2a $(BIN)/python -m pytest tests/extensions/a2a/test_a2a_proxy.py
 
-frameworks: $(DEV)  ## Test OpenClaw and Hermes as members (needs micromamba)
+frameworks: $(DEV) hermes  ## Test OpenClaw and Hermes as members (needs micromamba)
 	test -x $(FRAMEWORKS)/openclaw/node/bin/node || micromamba create --quiet --yes \
 	  --prefix $(FRAMEWORKS)/openclaw/node --channel conda-forge nodejs=24
 	PATH="$(FRAMEWORKS)/openclaw/node/bin:$$PATH" npm install --silent --no-audit --no-fund \
 	  --prefix $(FRAMEWORKS)/openclaw openclaw@2026.9.6
-	test -x $(FRAMEWORKS)/hermes/bin/pip || $(PYTHON) -m venv $(FRAMEWORKS)/hermes
-	$(FRAMEWORKS)/hermes/bin/pip --disable-pip-version-check install --quiet hermes-agent==0.19.0
 	FRAMEWORKS=$(FRAMEWORKS) $(BIN)/python -m pytest tests/engines/frameworks
 
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)

@@ -1,10 +1,12 @@
-"""The CPU time, memory and request of one answer of the built-in engine, compared with nanobot.
+"""The time, CPU, memory and request of one answer, compared with nanobot and Hermes Agent.
 
-Both ask the same scripted model on 127.0.0.1, which answers at once and calls no tool. The agent
-has the default sandbox. Every process counts, from `peer send` to the ticks that put the answer in
-the owner's inbox, including the service. With `--wait answer`, the command also stays to print it.
-Memory is the peak of the sum over the processes that run at the same time, so the pages that they
-share count several times.
+All ask the same scripted model on 127.0.0.1, which answers at once and calls no tool. The agent
+has the built-in engine and the default sandbox, and its service runs, as the others' gateways do.
+`peer chat` is open in a terminal, and is measured from Enter until it prints the stored answer.
+
+CPU time counts every process, until all have been quiet for a while. Memory is the sum over the
+processes, so the pages that they share count several times. With ANSWER_IDLE_MINUTES=30, one more
+answer is measured after that time without a question.
 """
 
 from __future__ import annotations
@@ -12,35 +14,53 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import subprocess
 import tempfile
+import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import chain, count
 from pathlib import Path
+from queue import SimpleQueue
 from threading import Thread
-from typing import NamedTuple
+from typing import IO
+
+import psutil
 
 from benchmarks import night
 from benchmarks.baselines import MissingBaselineError
+from benchmarks.baselines.hermes import Hermes
 from benchmarks.baselines.nanobot import Nanobot
-from benchmarks.measure import Target, compare, print_verdict
+from benchmarks.measure import Target, compare, format_seconds, measure, print_verdict
 from benchmarks.process_usage import adopt_orphans, list_tree, measure_usage
 from peer.home.version import PEER_COMMAND
+from peer.platform.processes import measure_memory
 from tests.support.polling import wait_until
 
 ROUNDS = 10
-COMMAND = "nanobot agent -m"
-GATEWAY = "nanobot gateway"
-PEER = "peer send"
+NANOBOT = "nanobot"
+HERMES = "Hermes"
+SERVICE = "the service"
+CHAT = "peer chat"
 WAITING = "peer send --wait"
-MAX_MEMORY_MIB = 200
-MAX_REQUEST_BYTES = 14_000
+START = "peer send"
+NANOBOT_BOUND = 3.5
+MAX_REQUEST_BYTES = 7_000
 TARGETS = (
-    f"an answer takes at most a third of the CPU time of {COMMAND}",
-    f"its processes use at most {MAX_MEMORY_MIB} MiB of memory",
-    f"its request to the model has under {MAX_REQUEST_BYTES // 1000} kB",
+    f"`{CHAT}` takes less time and CPU time than {HERMES}, also after half an hour of idleness",
+    f"it aims at {NANOBOT_BOUND} times those of {NANOBOT}",
+    f"`{WAITING}` adds only the time of `{START}`",
+    "an idle chat uses under 1 % of a core",
+    f"the idle service, with its prepared process, uses less memory than {NANOBOT}",
+    f"the first request to the model has at most {MAX_REQUEST_BYTES // 1000} kB",
 )
+IDLE_VARIABLE = "ANSWER_IDLE_MINUTES"
+IDLE_SECONDS = 30
+PAUSE_SECONDS = 1
+_TYPING_SECONDS = 0.2
 ANSWER = "The shop opens at nine."
 TIMEOUT_SECONDS = 120
 
@@ -79,6 +99,40 @@ def _serve_model() -> Iterator[str]:
             server.shutdown()
 
 
+class _Chat:
+    """The terminal of a running `peer chat`."""
+
+    def __init__(self, pid: int, terminal: IO[bytes]) -> None:
+        self.pid = pid
+        self._terminal = terminal
+        self._chunks = SimpleQueue[bytes]()
+        Thread(target=self._read_terminal, daemon=True).start()
+        self._wait_for(rb"starts a request")
+
+    def type_text(self, question: str) -> None:
+        """Type a question without sending it."""
+        self._terminal.write(question.encode())
+        time.sleep(_TYPING_SECONDS)
+
+    def press_enter(self, question: str) -> str:
+        """Send the typed question, and return the output up to the answer in the transcript."""
+        while not self._chunks.empty():
+            self._chunks.get()
+        self._terminal.write(b"\r")
+        return self._wait_for(rb"(?s)clerk\x1b\[0m.*" + ANSWER.encode())  # A draft has no sender.
+
+    def _wait_for(self, pattern: bytes) -> str:
+        output = b""
+        while not re.search(pattern, output):
+            output += self._chunks.get(timeout=TIMEOUT_SECONDS)
+        return output.decode(errors="replace")
+
+    def _read_terminal(self) -> None:
+        with suppress(OSError, ValueError):  # The chat has ended.
+            while chunk := self._terminal.read(1 << 16):
+                self._chunks.put(chunk)
+
+
 class _Machine:
     """A home with one agent that uses the built-in engine. Its scheduler is a stub."""
 
@@ -110,15 +164,31 @@ class _Machine:
             text=True,
         ).stdout
 
-    def ask(self, question: str) -> str:
-        """Ask the agent, and return the command's output once the model has been asked."""
-        output = self._run("send", "clerk", question, "--kind", "question")
-        wait_until(lambda: _Model.request_sizes, timeout_s=TIMEOUT_SECONDS)
-        return output
+    def time_send(self) -> float:
+        """Return the seconds of a `peer send` that does not wait for its answer."""
+        seconds = measure(lambda: self._run("send", "clerk", "Is it open?", "--kind", "question"))
+        time.sleep(PAUSE_SECONDS)
+        return seconds
 
-    def read_inbox(self) -> str:
-        """Return the owner's unread messages."""
-        return self._run("inbox")
+    @contextmanager
+    def open_chat(self) -> Iterator[_Chat]:
+        """Run `peer chat` in a pseudo-terminal, and yield it once it has drawn its editor."""
+        leader, follower = os.openpty()
+        with (
+            open(leader, "r+b", buffering=0) as terminal,
+            subprocess.Popen(
+                [*PEER_COMMAND, "chat", "clerk"],
+                env=self._environment | {"TERM": "xterm", "PROMPT_TOOLKIT_NO_CPR": "1"},
+                stdin=follower,
+                stdout=follower,
+                stderr=follower,
+            ) as process,
+        ):
+            os.close(follower)
+            try:
+                yield _Chat(process.pid, terminal)
+            finally:
+                process.kill()
 
     def ask_and_wait(self, question: str) -> str:
         """Ask the agent, and return the output with its answer."""
@@ -128,7 +198,7 @@ class _Machine:
 
     @contextmanager
     def run_service(self) -> Iterator[int]:
-        """Run the service, and yield its process ID once it has started the daemon."""
+        """Run the service, and yield its process ID once its daemon has a prepared process."""
         with subprocess.Popen(
             [*PEER_COMMAND, "run"],
             env=self._environment,
@@ -136,53 +206,72 @@ class _Machine:
             stderr=subprocess.DEVNULL,
         ) as service:
             try:
-                wait_until(lambda: list_tree(service.pid)[1:], timeout_s=TIMEOUT_SECONDS)
+                wait_until(lambda: list_tree(service.pid)[2:], timeout_s=TIMEOUT_SECONDS)
                 yield service.pid
             finally:
                 service.terminate()
 
 
-class _Sample(NamedTuple):
-    peak_mib: float
-    request_bytes: int
-
-
 class _Candidate:
-    """A way to get an answer, with a sample for each one that it has given."""
+    """A way to get an answer.
+
+    Attributes:
+        peak_mib: The peak memory of its processes during the latest answer whose CPU was measured.
+        request_bytes: The size of the first request for its first answer.
+    """
 
     def __init__(
         self,
         ask: Callable[[str], str],
         helpers: list[int],
         residents: list[int],
-        read_later: Callable[[], str] = str,
+        prepare: Callable[[str], object] = str,
     ) -> None:
-        self.samples: list[_Sample] = []
+        """`prepare` gets each question unmeasured. See `measure_usage` for the lists."""
+        self.peak_mib = 0.0
+        self.request_bytes = 0
         self._ask = ask
-        self._read_later = read_later
+        self._prepare = prepare
         self._helpers = helpers
         self._residents = residents
+        self._numbers = count(1)
+        self._seconds = 0.0
+
+    def measure_time(self) -> float:
+        """Get one answer, and return the seconds that it has taken."""
+        self._get_answer(self._prepare_question())
+        time.sleep(PAUSE_SECONDS)
+        return self._seconds
 
     def measure_cpu(self) -> float:
         """Get one answer, and return its CPU seconds."""
-        _Model.request_sizes.clear()
-        question = f"When does the shop open on day {len(self.samples) + 1}?"
-        outputs: list[str] = []
-        usage = measure_usage(
-            lambda: outputs.append(self._ask(question)), self._helpers, self._residents
-        )
-        if ANSWER not in (output := outputs[0] + self._read_later()):
-            raise RuntimeError(f"the answer is missing from {output!r}")
-        self.samples.append(_Sample(usage.peak_mib, sum(_Model.request_sizes)))
+        work = partial(self._get_answer, self._prepare_question())
+        usage = measure_usage(work, self._helpers, self._residents)
+        self.peak_mib = usage.peak_mib
         return usage.cpu_s
 
-    def find_largest(self) -> _Sample:
-        """Return the largest values after the warm-up."""
-        return _Sample._make(map(max, zip(*self.samples[1:], strict=True)))
+    def measure_both(self) -> tuple[float, float]:
+        """Return the seconds and the CPU seconds of one answer. Counting the latter slows it."""
+        cpu_s = self.measure_cpu()
+        return self._seconds, cpu_s
+
+    def _prepare_question(self) -> str:
+        question = f"When does the shop open on day {next(self._numbers)}?"
+        self._prepare(question)
+        return question
+
+    def _get_answer(self, question: str) -> None:
+        _Model.request_sizes.clear()
+        start = time.perf_counter()
+        output = self._ask(question)
+        self._seconds = time.perf_counter() - start
+        if ANSWER not in output:
+            raise RuntimeError(f"the answer is missing from {output!r}")
+        self.request_bytes = self.request_bytes or _Model.request_sizes[0]
 
 
 def run(rounds: int) -> None:
-    """Print the figures of an answer, and its ratios to both forms of nanobot."""
+    """Print the figures of an answer, and its ratios to the others'."""
     with ExitStack() as stack:
         if not (stack.enter_context(night.prepare_variables()) and platform.system() == "Linux"):
             print("\nAn answer is not measured: it needs Linux and `make sandbox`")
@@ -190,36 +279,76 @@ def run(rounds: int) -> None:
         top = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="answer-")))
         model_url = stack.enter_context(_serve_model())
         try:
-            nanobot = Nanobot(top / "command", model_url)
+            nanobot, hermes = Nanobot(top / "nanobot", model_url), Hermes(top / "hermes", model_url)
         except MissingBaselineError as error:
             print(f"\nAn answer is not measured: run `{error}`")
             return
-        gateway = Nanobot(top / "gateway", model_url)
         machine = _Machine(top / "peer", model_url)
         stack.enter_context(adopt_orphans())
-        gateway_pids = list_tree(stack.enter_context(gateway.run_gateway()))
-        service_pids = list_tree(stack.enter_context(machine.run_service()))
-        residents = [*gateway_pids, *service_pids]
-        candidates = {
-            COMMAND: _Candidate(nanobot.ask_command, [], residents),
-            GATEWAY: _Candidate(gateway.ask_gateway, gateway_pids, residents),
-            PEER: _Candidate(machine.ask, service_pids, residents, machine.read_inbox),
-            WAITING: _Candidate(machine.ask_and_wait, service_pids, residents),
+        pids = {
+            NANOBOT: list_tree(stack.enter_context(nanobot.run_gateway())),
+            HERMES: list_tree(stack.enter_context(hermes.run_gateway())),
+            SERVICE: list_tree(stack.enter_context(machine.run_service())),
         }
-        trials = {name: candidate.measure_cpu for name, candidate in candidates.items()}
-        targets = [Target(PEER, at_most=0.333)]
-        medians = compare("The CPU time of one answer", COMMAND, trials, targets, rounds)
-    for name in (PEER, WAITING):
-        print(f"  {name} ÷ {GATEWAY}: {medians[name] / medians[GATEWAY]:.1f} ×")
+        chat = stack.enter_context(machine.open_chat())
+        residents = [chat.pid, *chain(*pids.values())]
+        candidates = {
+            NANOBOT: _Candidate(nanobot.ask_gateway, pids[NANOBOT], residents),
+            HERMES: _Candidate(hermes.ask_gateway, pids[HERMES], residents),
+            CHAT: _Candidate(
+                chat.press_enter, [chat.pid, *pids[SERVICE]], residents, chat.type_text
+            ),
+            WAITING: _Candidate(machine.ask_and_wait, pids[SERVICE], residents),
+        }
+        _compare_answers(candidates, machine, rounds)
+        _report_idleness(candidates, pids, chat.pid)
+    _report_size("the first request", candidates[CHAT].request_bytes, MAX_REQUEST_BYTES)
+
+
+def _compare_answers(candidates: dict[str, _Candidate], machine: _Machine, rounds: int) -> None:
+    targets = [Target(CHAT, at_most=NANOBOT_BOUND)]
+    trials = {name: candidate.measure_time for name, candidate in candidates.items()}
+    times = compare(
+        "The time until the answer", NANOBOT, trials | {START: machine.time_send}, targets, rounds
+    )
+    _report_ratio(f"{CHAT} ÷ {HERMES}", times[CHAT] / times[HERMES])
+    _report_ratio(f"{WAITING} ÷ ({CHAT} + {START})", times[WAITING] / (times[CHAT] + times[START]))
+    trials = {name: candidate.measure_cpu for name, candidate in candidates.items()}
+    times = compare("The CPU time of one answer", NANOBOT, trials, targets, rounds)
+    _report_ratio(f"{CHAT} ÷ {HERMES}", times[CHAT] / times[HERMES])
     print()
     for name, candidate in candidates.items():
-        mebibytes, size = candidate.find_largest()
-        print(
-            f"  {name:{len(COMMAND)}}  at most {mebibytes:3.0f} MiB, and {size:,} bytes of requests"
-        )
-    print()
-    mebibytes, size = candidates[PEER].find_largest()
-    bound = f"at most {MAX_MEMORY_MIB} MiB"
-    print_verdict("memory", bound, f"{mebibytes:.0f} MiB", mebibytes <= MAX_MEMORY_MIB)
-    bound = f"under {MAX_REQUEST_BYTES:,} bytes"
-    print_verdict("request", bound, f"{size:,} bytes", size < MAX_REQUEST_BYTES)
+        size = f"a first request of {candidate.request_bytes:,} bytes"
+        print(f"  {name:{len(WAITING)}}  at most {candidate.peak_mib:3.0f} MiB, and {size}")
+
+
+def _report_idleness(
+    candidates: dict[str, _Candidate], pids: dict[str, list[int]], chat_pid: int
+) -> None:
+    minutes = float(os.environ.get(IDLE_VARIABLE, "0"))
+    seconds = max(minutes * 60, IDLE_SECONDS)
+    before_s = sum(psutil.Process(chat_pid).cpu_times()[:2])
+    time.sleep(seconds)
+    percent = 100 * (sum(psutil.Process(chat_pid).cpu_times()[:2]) - before_s) / seconds
+    print(f"\nAfter {seconds:.0f} idle seconds\n")
+    print_verdict(f"an idle {CHAT}", "under 1 % of a core", f"{percent:.2f} %", percent < 1)
+    sizes = {name: measure_memory(pids[name], is_exact=False) / 2**20 for name in pids}
+    print(f"  memory: {', '.join(f'{name} {size:.0f} MiB' for name, size in sizes.items())}")
+    _report_ratio(f"the memory of {SERVICE} ÷ {NANOBOT}", sizes[SERVICE] / sizes[NANOBOT])
+    if not minutes:
+        print(f"  An answer after a long pause is not measured: set {IDLE_VARIABLE}=30")
+        return
+    results = {name: candidates[name].measure_both() for name in (NANOBOT, HERMES, CHAT)}
+    for name, (time_s, cpu_s) in results.items():
+        print(f"  {name}: {format_seconds(time_s)}, and {format_seconds(cpu_s)} of CPU time")
+    for index, label in enumerate(("time", "CPU time")):
+        ratio = results[CHAT][index] / results[HERMES][index]
+        _report_ratio(f"the {label} of {CHAT} ÷ {HERMES}", ratio)
+
+
+def _report_ratio(label: str, ratio: float) -> None:
+    print_verdict(label, "at most 1 ×", f"{ratio:.2f} ×", ratio <= 1)
+
+
+def _report_size(label: str, size: int, max_bytes: int) -> None:
+    print_verdict(label, f"at most {max_bytes:,} bytes", f"{size:,} bytes", size <= max_bytes)

@@ -1,4 +1,4 @@
-"""nanobot, a personal agent with a model loop of its own, as a command and as a running gateway.
+"""nanobot, a personal agent with a model loop of its own, as a running gateway.
 
 `make nanobot` installs it. A proxy that does not exist keeps it offline. It would download the
 vocabulary of its tokenizer once, so it gets the copy in another package, whose hash it checks.
@@ -12,7 +12,6 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import count
 from pathlib import Path
 
 from wsproto import ConnectionType, WSConnection, events
@@ -34,7 +33,6 @@ class Nanobot:
         if not _TOKENIZER_CACHE.exists():
             raise MissingBaselineError("make nanobot")
         self._port = reserve_port()
-        self._sessions = count()
         self._environment = {
             "PATH": os.defpath,
             "HOME": str(home),
@@ -51,19 +49,6 @@ class Nanobot:
         }
         (home / ".nanobot").mkdir(parents=True)
         (home / ".nanobot" / "config.json").write_text(json.dumps(config))
-
-    def ask_command(self, question: str) -> str:
-        """Return the output of `nanobot agent -m`."""
-        session = f"cli:{next(self._sessions)}"
-        command = [str(_PROGRAM), "agent", "--session", session, "-m", question]
-        return subprocess.run(
-            command,
-            cwd=self._environment["HOME"],
-            env=self._environment,
-            capture_output=True,
-            check=True,
-            text=True,
-        ).stdout
 
     @contextmanager
     def run_gateway(self) -> Iterator[int]:

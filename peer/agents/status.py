@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Container, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 
 from peer.agents.connections.login_store import list_missing_logins
@@ -41,14 +41,14 @@ from peer.bus.mail.message import Message
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.clock import read_clock
-from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.paths import read_identity
 from peer.home.storage.usage import UsageStore
 from peer.home.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import open_home_peer
+from peer.trust.governance.home_peers import open_for_reading, open_home_peer
 from peer.trust.policy import Action, find_allowed_ids, show
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, NotFoundError, SomaError
@@ -162,13 +162,20 @@ class TurnSummary(JsonModel):
     is_undone: bool
 
 
-def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSummary]:
-    """Return the agents on all machines of a peer's user, or of its cluster, sorted by name."""
+def list_agents(
+    peer: LocalPeer, *, of_all_users: bool = False, names: Container[str] | None = None
+) -> list[AgentSummary]:
+    """Return the agents on all machines of a peer's user, or of its cluster, sorted by name.
+
+    With `names`, any other agent is left out.
+    """
     host_folder = find_host_folder(peer.folder) or peer.folder
     host = os.path.basename(host_folder or peer.name).partition(".")[0]
     agents = {agent.name: agent for agent in _list_remote_agents(peer, host, of_all_users)}
     for folder in list_agent_folders(host_folder):
         name = os.path.basename(folder).partition(".")[0]
+        if names is not None and name not in names:
+            continue
         if name in agents and _has_moved(peer, folder):
             agents[name] = replace(agents[name], has_moved_away=True)
         else:
@@ -179,6 +186,7 @@ def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSum
         if authorization.get_halts_for(peer.full_address(name))
         else agent
         for name, agent in sorted(agents.items())
+        if names is None or name in names
     ]
 
 
@@ -274,8 +282,7 @@ def _require_definition(agent: LocalPeer) -> None:
 def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSummary:
     name = os.path.basename(folder).partition(".")[0]
     try:
-        agent = open_peer(folder, read_identity(folder), clock=peer.clock, defer_key=True)
-        with closing(agent.home):
+        with open_for_reading(peer, folder) as agent:
             _require_definition(agent)
             status = launcher.describe_agent(agent)
             member = get_authorization(peer).find_member(name)

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Literal, NamedTuple, Self
 
 from peer.agents.journal.store import JournalStore
 from peer.agents.live import presence
 from peer.agents.live.steering import is_steerable
 from peer.agents.live.steps import load_report
-from peer.agents.peers import open_hosted_agent
 from peer.agents.replication.channel import STEPS_FILE, WATCH_FILE
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.runner.launcher import find_dead_turn, get_turn_folder
@@ -22,6 +21,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import read_identity
 from peer.home.text import format_count
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_for_reading
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, NotFoundError, SomaError
 from soma_protocol.governance.documents import Member
@@ -94,7 +94,8 @@ class AgentWatch:
 
     def poll(self) -> LiveState:
         """Return the agent's state and its new steps. A chat that stops polling expires."""
-        if self._host.clock.monotonic_ms() >= self._next_renewal_ms:
+        is_outdated = self._agent is not None and self._agent.is_outdated()
+        if is_outdated or self._host.clock.monotonic_ms() >= self._next_renewal_ms:
             self._renew()
         report, state = self._read_state()
         if report is None:
@@ -116,6 +117,9 @@ class AgentWatch:
         host = self._host
         self._stack.close()  # The agent may have moved.
         self._agent = self._stack.enter_context(_open_local_agent(host, self._name))
+        if self._agent and self._agent.folder:  # Opening it costs more than reading its state.
+            host.open_peers[self._agent.folder] = self._agent
+            self._stack.callback(host.open_peers.pop, self._agent.folder, None)
         self._announce((), is_open=True)
         self._next_renewal_ms = host.clock.monotonic_ms() + presence.get_pace(host).renewal_ms
 
@@ -213,8 +217,7 @@ def _open_local_agent(host: LocalPeer, name: str) -> Iterator[LocalPeer | None]:
         for folder in list_agent_folders(host.folder) if is_here else ():
             with suppress(HomeError):  # `peer status` reports a damaged agent.
                 if read_identity(folder).name == name:
-                    agent = open_hosted_agent(host, folder)
-                    stack.enter_context(closing(agent.home))
+                    agent = stack.enter_context(open_for_reading(host, folder))
         yield agent if agent and is_agent_home(agent.home) else None
 
 

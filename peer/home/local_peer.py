@@ -86,6 +86,7 @@ class LocalPeer:
         cached_blobs: The attachment store, once `blobs` has opened it.
         handlers: The simulator's item handlers by kind. None selects the built-in ones, which are
             imported on first use.
+        open_peers: By their directories, other peers of its home that a chat keeps open to read.
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
@@ -120,6 +121,7 @@ class LocalPeer:
     cached_blobs: BlobStore | None = None
     handlers: Mapping[str, Handler] | None = None
     linked: dict[str, LocalPeer] = field(default_factory=dict)
+    open_peers: dict[str, LocalPeer] = field(default_factory=dict)
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
     last_polled_ms: dict[str, int] = field(default_factory=dict)

@@ -241,12 +241,14 @@ def _require_agent(name: str, names: Sequence[str]) -> None:
 
 
 def _choose_parent(host: LocalPeer, name: str, person: str) -> Message | None:
-    messages = list_conversation(host, name, _LONG_THREAD_MESSAGES, person)
+    messages = list_conversation(host, name, _RECENT_MESSAGES, person)
     if not messages:
         return None
     last = messages[-1]
-    is_long = all(message.id != last.thread for message in messages)
-    is_over = is_long and last.at < format_timestamp(host.clock.wall_ms() - _BREAK_MS)
+    has_paused = last.at < format_timestamp(host.clock.wall_ms() - _BREAK_MS)
+    if has_paused or all(message.sender == name for message in messages):
+        messages = list_conversation(host, name, _LONG_THREAD_MESSAGES, person)
+    is_over = has_paused and all(message.id != last.thread for message in messages)
     return find_open_question(host, name, messages) or (None if is_over else last)
 
 

@@ -6,6 +6,7 @@ process shows its own command line to `ps`, if its parent was started with `TITL
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
 import runpy
@@ -14,7 +15,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import warnings
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple, NoReturn
@@ -52,9 +52,24 @@ class ModuleRun(NamedTuple):
 
     def run(self) -> NoReturn:
         """Run the module as `python -m` would, and exit."""
-        warnings.filterwarnings("ignore", module="runpy")  # The module has been imported already.
+        sys.modules.pop(f"{self.module}.__main__", None)  # `runpy` would warn about it.
         runpy.run_module(self.module, run_name="__main__", alter_sys=True)
         sys.exit()
+
+
+def skip_final_cleanup() -> None:
+    """Let this process and its forks end after the `atexit` functions that are registered later.
+
+    Destroying all objects would copy every page that they share. The exit code is 0, or 1 after an
+    exception.
+    """
+
+    def exit_now() -> None:
+        with suppress(OSError):
+            sys.stdout.flush()
+        os._exit(int(hasattr(sys, "last_value")))
+
+    atexit.register(exit_now)
 
 
 def set_title(command: Sequence[str]) -> None:

@@ -266,7 +266,7 @@ class NodeStore(Store):
         return self._select_nodes(f"{clause} ORDER BY row_id DESC", first_day, id_list, max_nodes)
 
     def list_changed_questions(self, node_row_id: int, item_row_id: int) -> set[str]:
-        """Return ids that include each question that is new, retracted or reported on.
+        """Return ids that include each question that is new, retracted, disputed or reported on.
 
         Questions that were published in another cluster are not listed as new.
 
@@ -277,7 +277,7 @@ class NodeStore(Store):
         parent = "json_extract(CAST(data AS TEXT), '$.re')"
         rows = self._db.read(
             f"WITH replied (id) AS (SELECT {parent} FROM item WHERE row_id > ?2"
-            " AND +kind IN ('research', 'retraction') AND understood)"
+            " AND +kind IN ('research', 'retraction', 'dispute') AND understood)"
             f" SELECT id FROM replied UNION SELECT {parent} FROM item WHERE id IN replied"
             " UNION SELECT id FROM item WHERE row_id > ?2 AND +kind = 'question'"
             f" UNION SELECT CASE kind WHEN 'question' THEN id ELSE {parent} END FROM node"

@@ -78,8 +78,8 @@ def _print_answers(
     def report_progress() -> None:
         if not invocation.json:
             print_replies(list_replies())
-        for agent in list_agents(peer.local) if has_agents(peer.local) else ():
-            if agent.name in sent.to and agent.reason and agent.name not in reported:
+        for agent in list_agents(peer.local, names=sent.to) if has_agents(peer.local) else ():
+            if agent.reason and agent.name not in reported:
                 reported.add(agent.name)
                 output.print_warning(f"{agent.name} cannot answer for now: {agent.reason}")
 

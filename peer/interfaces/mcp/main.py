@@ -119,6 +119,12 @@ def build_turn_server(
     return TurnServer(toolbox, turn_path)
 
 
+def load_turn_tools() -> None:
+    """Import the code of a turn's tools, for a process from which turns are forked."""
+    list_operation_handlers("turn")
+    _TOOLS.load_all("turn")
+
+
 def _add_turn_tools(toolbox: Toolbox, turn_folder: str) -> None:
     toolbox.add(*turn_tools.list_handlers(toolbox.runner.get_peer()))
     if toolbox.agent_config.reads_web:

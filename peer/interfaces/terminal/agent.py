@@ -36,6 +36,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, Usa
 
 HISTORY_MESSAGES = 10
 MAX_MESSAGES = 100  # Unread messages are shown up to this age.
+_RELOADED_MESSAGES = 4
 _MAX_TURNS = 10
 _OUTPUT_LINES = 5
 _DRAFT_COLUMNS = 72
@@ -52,11 +53,11 @@ _HINTS = {
 
 def find_agent(host: LocalPeer, name: str) -> AgentSummary:
     """Return one of the user's agents, or raise `NotFoundError`."""
-    agents = {agent.name: agent for agent in list_agents(host)}
-    if name not in agents:
-        remedy = f"choose from {', '.join(agents)}" if agents else "add one with `peer agent add`"
-        raise NotFoundError(f"you have no agent named {one_line(name, 40)}", remedy)
-    return agents[name]
+    for agent in list_agents(host, names=[name]):
+        return agent
+    names = ", ".join(agent.name for agent in list_agents(host))
+    remedy = f"choose from {names}" if names else "add one with `peer agent add`"
+    raise NotFoundError(f"you have no agent named {one_line(name, 40)}", remedy)
 
 
 class AgentConversation(Conversation):
@@ -80,7 +81,9 @@ class AgentConversation(Conversation):
         self._watch = watch
         self._has_editor = has_editor
         self._is_first_poll = True
-        self._version: object = None
+        self._version: object = None  # Of the agent's state.
+        self._stamp: object = None  # Of the host's database.
+        self._hint = ""
         self._entries: list[Entry] = []  # They outlast a poll that fails halfway.
         self._listed_ids: set[str] = set()
         self._steered_ids: set[str] = set()
@@ -113,10 +116,14 @@ class AgentConversation(Conversation):
         now_ms = self.host.clock.monotonic_ms()
         # This process's own decisions change the stamp through `request_update`.
         stamp = self.host.home.db.get_change_stamp("key_value")
-        version = (stamp, self._watch.get_data_version(), live.turn)
-        if version != self._version or now_ms >= self._next_reload_ms or not self._has_editor:
+        version = (self._watch.get_data_version(), live.turn)
+        is_due = now_ms >= self._next_reload_ms or not self._has_editor
+        has_changed = is_due or version != self._version or not self._agent.is_local
+        if is_due or (stamp, version) != (self._stamp, self._version):
+            if has_changed:
+                self._load_agent()
             self._reload(live.turn)
-            self._version = version
+            self._stamp, self._version = stamp, version
             is_idle = live.turn is None and not self._is_answer_awaited()
             interval_ms = _IDLE_RELOAD_INTERVAL_MS if is_idle else _RELOAD_INTERVAL_MS
             self._next_reload_ms = now_ms + interval_ms
@@ -133,13 +140,16 @@ class AgentConversation(Conversation):
     def _notify(self, text: str) -> None:
         self._entries.append(Entry("notice", text))
 
-    def _reload(self, turn: int | None) -> None:
+    def _load_agent(self) -> None:
         if not self._agent.is_local and self.host.clock.monotonic_ms() >= self._next_fetch_ms:
             self._fetch_state()
         self._agent = find_agent(self.host, self._name)
+        self._hint = _HINTS[describe_delivery(self.host, self._name)]
         self._load_turns()
+
+    def _reload(self, turn: int | None) -> None:
         self._approvals = [each for each in list_pending(self.host) if each.agent == self._name]
-        self._messages = conversation.list_conversation(self.host, self._name, MAX_MESSAGES)
+        self._messages = self._load_messages()
         question = conversation.find_open_question(self.host, self._name, self._messages)
         earlier = list(self._skip_history(question)) if self._is_first_poll else []
         new = [
@@ -156,6 +166,17 @@ class AgentConversation(Conversation):
         self._entries[position:position] = [*earlier, *map(self._to_entry, new)]
         self._is_first_poll = False
         self._status = self._build_status(turn, question)
+
+    def _load_messages(self) -> list[Message]:
+        """Return the conversation. Only its end is read again, unless all of that is new."""
+        if self._messages and self._agent.is_local:  # A copy may deliver older messages late.
+            latest = conversation.list_conversation(self.host, self._name, _RELOADED_MESSAGES)
+            ids = {message.id for message in latest}
+            if latest and latest[0].id in self._listed_ids:
+                return [*(each for each in self._messages if each.id not in ids), *latest][
+                    -MAX_MESSAGES:
+                ]
+        return conversation.list_conversation(self.host, self._name, MAX_MESSAGES)
 
     def _fetch_state(self) -> None:
         """Read another machine's heartbeat and copy, for neither of which the service wakes."""
@@ -237,8 +258,7 @@ class AgentConversation(Conversation):
             status = status._replace(text=obstacle, hint="A message waits until it can run.")
         else:
             text = self._describe_activity(turn, unfinished, question)
-            hint = _HINTS[describe_delivery(self.host, name)]
-            status = status._replace(text=text, hint=hint, is_busy=turn is not None)
+            status = status._replace(text=text, hint=self._hint, is_busy=turn is not None)
         if question and question.id in self._listed_ids:
             hint = f'A message answers "{one_line(question.text, 56)}"'
             return status._replace(hint=hint, question=question.id)
@@ -274,7 +294,7 @@ class AgentConversation(Conversation):
             reply_to=question,
             may_answer=bool(question),
         )
-        self._version = None
+        self._stamp = None
         if sent.state == "held":
             raise HumanNeededError(sending.describe_delivery(sent))
         self._sent_id = sent.ids[0]

@@ -16,20 +16,36 @@ from contextlib import suppress
 from importlib import import_module
 from select import select
 
+from peer.agents.turns.hooks import TurnHooks
+from peer.bus.mail.hooks import MailHooks
+from peer.home.config.settings import list_setting_names
+from peer.home.extension_points import list_hooks
+from peer.home.storage.hooks import StorageHooks
 from peer.home.version import python_command
+from peer.interfaces.mcp.main import load_turn_tools
 from peer.platform import forking, process_trees
 from peer.platform.forking import ModuleRun
 
 _MODULES = (
     "peer.agents.runner.__main__",
-    "peer.agents.runner.check",
-    "peer.agents.runner.sender",
     "peer.agents.runner.lifecycle",
     "peer.agents.runner.engine.run",
     "peer.agents.live.steering",
     "peer.agents.live.steps",
     "peer.engines.api.__main__",
     "peer.interfaces.mcp.main",
+    "peer.agents.replication.send",
+    "peer.engines.interface.accounts",
+    "peer.engines.sandbox.endpoints",
+    "peer.trust.senders",
+    "peer.trust.governance.verify_documents",
+    "cryptography.hazmat.primitives.asymmetric.ed25519",
+    "cryptography.hazmat.primitives.kdf.hkdf",
+    "encodings.idna",
+    "encodings.utf_8_sig",
+    "hmac",
+    "peer.home.storage.key_value",
+    "psutil",
 )
 
 
@@ -37,6 +53,11 @@ def load_modules() -> None:
     """Import the code that most turns need."""
     for name in _MODULES:
         import_module(name)
+    list_setting_names()
+    list_hooks(TurnHooks)
+    list_hooks(MailHooks)
+    list_hooks(StorageHooks)
+    load_turn_tools()
 
 
 def _fork_for_next_request() -> int:
@@ -73,6 +94,7 @@ def _read_request() -> tuple[ModuleRun, str]:
 def main() -> None:
     """Load the modules, and run each request in a process of its own."""
     forking.set_title(sys.orig_argv[:-1])
+    forking.skip_final_cleanup()
     load_modules()
     gc.collect()
     gc.freeze()  # The pages of these objects then stay shared with the children.

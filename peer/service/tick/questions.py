@@ -173,8 +173,7 @@ class _FollowUp:
         if is_cancelled and self._has_agent:
             give_up_question(peer, question.id)
         if is_cancelled or question.find_closing_answer():
-            if question.pending_assignment:
-                self._send(question, ALL, Research(step="closed"))
+            self._close_question(question)
             return
         if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
             insight = self._find_new_insight(question, ())
@@ -192,6 +191,12 @@ class _FollowUp:
                 self._send(question, ALL, Research(step="assign", peer=researcher))
             elif is_agent_home(peer.home):
                 give_up_question(peer, question.id)
+
+    def _close_question(self, question: QuestionHistory) -> None:
+        if question.pending_assignment:
+            self._send(question, ALL, Research(step="closed"))
+        if question.node.is_direct:  # Only a dispute or a retraction can open it again.
+            self.followed_ids.discard(question.id)
 
     def _find_new_insight(
         self, question: QuestionHistory, readers: Collection[str]

@@ -29,6 +29,17 @@ LINK_FOLDER_PREFIX = "link-"  # Starts the name of a link folder, and of the clu
 
 
 @contextmanager
+def open_for_reading(peer: LocalPeer, folder: str) -> Iterator[LocalPeer]:
+    """Yield the peer in another directory of a peer's home, or raise `SomaError`."""
+    if folder in peer.open_peers:
+        yield peer.open_peers[folder]
+        return
+    opened = open_peer(folder, read_identity(folder), clock=peer.clock, defer_key=True)
+    with closing(opened.home):
+        yield opened
+
+
+@contextmanager
 def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
     """Yield a member of the local cluster if it is in this home, and otherwise None.
 
@@ -48,8 +59,7 @@ def open_home_peer(peer: LocalPeer, address: str) -> Iterator[LocalPeer | None]:
             root = get_home_root(peer.folder)
             folder = get_identity_dir(root, "peers", address, peer.identity.network)
             with suppress(SomaError):
-                opened = open_peer(folder, read_identity(folder), defer_key=True)
-                stack.enter_context(closing(opened.home))
+                opened = stack.enter_context(open_for_reading(peer, folder))
                 if member.get_key_state(opened.identity.key) == "active":
                     home_peer = opened
         yield home_peer

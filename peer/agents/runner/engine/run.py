@@ -8,9 +8,9 @@ they are tried regardless: the agent has its own backoff, and the user may have 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from functools import partial
+from functools import cache, partial
 
 from peer.agents.briefing.prompt import split_briefing
 from peer.agents.definition.engine_options import (
@@ -60,7 +60,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
     """Run the agent's first available engine.
 
     Raises:
-        OSError: The directory cannot be protected.
+        OSError: The directory cannot be restored.
         HomeError: Another agent's database cannot be read, so its directory is unknown.
     """
     config = turn.config
@@ -84,20 +84,18 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         if not _may_defer_probe(turn) and (problem := _describe_sandbox_problem(turn)):
             return _postpone(problem)
         workspace = Workspace(directory)
-        protection = Protection()
         if turn.is_restricted:
             rules = "\n\n".join([*workspace.format_public_instructions(), _RESTRICTED_NOTICE])
             rules = SecretDetector(turn.peer, [directory]).mask(rules)
-            return _EngineChain(turn, protection, TurnPrompt(rules, turn.read_briefing())).run()
-        if not config.is_unconfined:
-            protection = _protect_files(turn, workspace, user_path, stack)
+            return _EngineChain(turn, Protection, TurnPrompt(rules, turn.read_briefing())).run()
+        protect = cache(partial(_protect_files, turn, workspace, user_path, stack))
         rules, request = split_briefing(turn.read_briefing())
         directory_rules = _describe_directory(turn) + _describe_folders(turn)
         prompt = TurnPrompt(
             "\n\n".join([rules, directory_rules, *workspace.format_instructions()]),
             "\n\n".join([*workspace.format_notes(), request]),
         )
-        chain = _EngineChain(turn, protection, prompt)
+        chain = _EngineChain(turn, protect, prompt)
         result = chain.run()
     remarks = list(dict.fromkeys([*chain.remarks, *turn.granted_folders.remarks]))
     for remark in (*remarks, *workspace.omissions):
@@ -110,6 +108,8 @@ def _protect_files(
 ) -> Protection:
     """Protect the agent's directory and its `write` folders until a stack is closed."""
     config = turn.config
+    if config.is_unconfined:
+        return Protection()
     folder = turn.peer.folder
     assert folder is not None
     sources = [*workspace.sources, *confinement.list_program_files(turn)]
@@ -181,10 +181,13 @@ class _EngineChain:
         remarks: The refusals of their sandboxes, each with the option that lifts it.
     """
 
-    def __init__(self, turn: RunningTurn, protection: Protection, prompt: TurnPrompt) -> None:
+    def __init__(
+        self, turn: RunningTurn, protect: Callable[[], Protection], prompt: TurnPrompt
+    ) -> None:
+        """`protect` is called before a sandbox opens, without which no file can be changed."""
         self.remarks: list[str] = []
         self._turn = turn
-        self._protection = protection
+        self._protect = protect
         self._prompt = prompt
 
     def run(self) -> TurnResult:
@@ -263,7 +266,7 @@ class _EngineChain:
         if turn.is_restricted:
             return stack.enter_context(confinement.open_restricted_sandbox(turn, name))
         command = get_engine(turn.host, name).arguments[:2]
-        return stack.enter_context(confinement.open_turn_sandbox(turn, self._protection, command))
+        return stack.enter_context(confinement.open_turn_sandbox(turn, self._protect(), command))
 
     def _explain_failure(
         self, candidate: Candidate, engine: Engine, event: EngineEvent

@@ -11,7 +11,10 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.service.tick.request import request_tick
 from peer.trust.governance.authorization import get_authorization
+from soma_protocol.cache import enable_cache
 from soma_protocol.errors import UsageError
+
+_CACHE_ENTRIES = 200  # Each change of a database makes the chat read the steward documents again.
 
 
 @click.command(cls=PeerCommand, examples=["peer chat research", "peer chat research < lines.txt"])
@@ -34,6 +37,6 @@ def command(invocation: Invocation, name: str) -> None:
     if not get_authorization(host).get_host(name):
         request_tick(host)  # Another machine may have added it since the last tick.
     agent = find_agent(host, name)
-    with AgentWatch(host, name) as watch:
+    with AgentWatch(host, name) as watch, enable_cache(_CACHE_ENTRIES):
         has_editor = is_interactive(invocation)
         run_view(invocation, AgentConversation(host, agent, watch, has_editor=has_editor))
