@@ -61,6 +61,7 @@ IDLE_VARIABLE = "ANSWER_IDLE_MINUTES"
 IDLE_SECONDS = 30
 PAUSE_SECONDS = 1
 _TYPING_SECONDS = 0.2
+_CPU_INTERVAL_S = 0.5
 ANSWER = "The shop opens at nine."
 TIMEOUT_SECONDS = 120
 
@@ -178,6 +179,7 @@ class _Machine:
             open(leader, "r+b", buffering=0) as terminal,
             subprocess.Popen(
                 [*PEER_COMMAND, "chat", "clerk"],
+                cwd=self._environment["HOME"],
                 env=self._environment | {"TERM": "xterm", "PROMPT_TOOLKIT_NO_CPR": "1"},
                 stdin=follower,
                 stdout=follower,
@@ -216,7 +218,6 @@ class _Candidate:
     """A way to get an answer.
 
     Attributes:
-        peak_mib: The peak memory of its processes during the latest answer whose CPU was measured.
         request_bytes: The size of the first request for its first answer.
     """
 
@@ -228,7 +229,6 @@ class _Candidate:
         prepare: Callable[[str], object] = str,
     ) -> None:
         """`prepare` gets each question unmeasured. See `measure_usage` for the lists."""
-        self.peak_mib = 0.0
         self.request_bytes = 0
         self._ask = ask
         self._prepare = prepare
@@ -246,12 +246,15 @@ class _Candidate:
     def measure_cpu(self) -> float:
         """Get one answer, and return its CPU seconds."""
         work = partial(self._get_answer, self._prepare_question())
-        usage = measure_usage(work, self._helpers, self._residents)
-        self.peak_mib = usage.peak_mib
-        return usage.cpu_s
+        return measure_usage(work, self._helpers, self._residents, _CPU_INTERVAL_S).cpu_s
+
+    def measure_peak_mib(self) -> float:
+        """Get one answer, and return the peak memory of its processes."""
+        work = partial(self._get_answer, self._prepare_question())
+        return measure_usage(work, self._helpers, self._residents).peak_mib
 
     def measure_both(self) -> tuple[float, float]:
-        """Return the seconds and the CPU seconds of one answer. Counting the latter slows it."""
+        """Return the seconds and the CPU seconds of one answer."""
         cpu_s = self.measure_cpu()
         return self._seconds, cpu_s
 
@@ -319,7 +322,9 @@ def _compare_answers(candidates: dict[str, _Candidate], machine: _Machine, round
     print()
     for name, candidate in candidates.items():
         size = f"a first request of {candidate.request_bytes:,} bytes"
-        print(f"  {name:{len(WAITING)}}  at most {candidate.peak_mib:3.0f} MiB, and {size}")
+        print(
+            f"  {name:{len(WAITING)}}  at most {candidate.measure_peak_mib():3.0f} MiB, and {size}"
+        )
 
 
 def _report_idleness(

@@ -46,7 +46,10 @@ def list_tree(pid: int) -> list[int]:
 
 
 def measure_usage(
-    work: Callable[[], object], helpers: Collection[int], residents: Collection[int]
+    work: Callable[[], object],
+    helpers: Collection[int],
+    residents: Collection[int],
+    interval_s: float = _SAMPLE_INTERVAL_S,
 ) -> Usage:
     """Run some work within `adopt_orphans`, and wait until every process that it caused has ended.
 
@@ -54,6 +57,7 @@ def measure_usage(
         work: The function, whose own CPU time is not counted.
         helpers: The IDs of the residents that take part in the work. Only these are counted.
         residents: The IDs of all descendants that keep running.
+        interval_s: The time between two samples of the memory. Frequent ones slow the work.
     """
     before_s = _read_cpu_seconds(helpers)
     deadline = time.monotonic() + _TIMEOUT_S
@@ -66,7 +70,7 @@ def measure_usage(
             sizes = _read_memory_sizes({*residents} - {*helpers})
             peak_bytes = max(peak_bytes, sum(sizes.values()))
             assert time.monotonic() < deadline, f"these processes do not end: {[*sizes]}"
-            time.sleep(_SAMPLE_INTERVAL_S)
+            time.sleep(interval_s)
             if not (is_done and sizes.keys() <= {*helpers}):
                 busy_at = time.monotonic()
         outcome.result()

@@ -168,6 +168,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
         # No test may reach the user's keychain.
         patch.setenv("PYTHON_KEYRING_BACKEND", "keyring.backends.fail.Keyring")
+        patch.setenv("OLLAMA_HOST", "127.0.0.1:1")  # Nor may a setup find the user's Ollama.
         patch.setenv("COLUMNS", "100")
         patch.setenv("SHLVL", "1")  # Commands count as the user's, not as a scheduler's.
         # This machine's free disk space must not affect the results.

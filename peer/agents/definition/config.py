@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence
+from functools import lru_cache
 from typing import Any
 
 from peer.home.agent_facts import Right, RightKind
@@ -367,6 +368,7 @@ def load_agent_config(home: Home) -> AgentConfig:
     return decode_agent_config(data)
 
 
+@lru_cache(maxsize=16)  # A tick asks for it a dozen times.
 def decode_agent_config(data: bytes) -> AgentConfig:
     """Return the configuration that `save_agent_config` has stored as some bytes."""
     fields = _freeze(canonical.decode(data))

@@ -91,7 +91,9 @@ def edit_chats(host_folder: str, name: str) -> Iterator[Chats]:
     with lock.wait_for_lock(host_folder, _LOCK, lambda: None):
         chats = load_chats(host_folder, name)
         yield chats
-        write_private(os.path.join(folder, f"{name}.json"), json.dumps(chats).encode())
+        write_private(
+            os.path.join(folder, f"{name}.json"), json.dumps(chats).encode(), durable=False
+        )
 
 
 def fetch_watches(agent: LocalPeer) -> Iterator[tuple[Member, Watch]]:

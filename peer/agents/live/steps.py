@@ -124,7 +124,7 @@ class StepReporter:
             return
         if machine is None:
             path = os.path.join(self._folder, _LOCAL_FILE)
-            write_private(path, canonical.encode(wire.dump(report)))
+            write_private(path, canonical.encode(wire.dump(report)), durable=False)
         else:
             with presence.open_channel(agent, machine, agent.name) as channel:
                 channel.publish_document(STEPS_FILE, report)

@@ -331,7 +331,7 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
             os.unlink(os.path.join(peer.folder, _QUEUED_FILE))
         if (turn := begin_turn(peer)) is None:
             return
-        write_private(os.path.join(peer.folder, _STARTING_FILE), b"")
+        write_private(os.path.join(peer.folder, _STARTING_FILE), b"", durable=False)
     try:  # No message may stop the tick that serves all agents of the machine.
         error = call_safely(_launch, peer, turn, ticker_module)
     except HomeError as home_error:
@@ -389,5 +389,5 @@ def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
             skill_path = os.path.join(folder, INPUTS_FOLDER, "caldav.md")
             shutil.copyfile(CALDAV_SKILL, skill_path)
         text = format_briefing(peer, briefing, folder, skill_path)
-    write_private(os.path.join(folder, DATA_FILE), briefing.encode())
-    write_private(os.path.join(folder, BRIEFING_FILE), text.encode())
+    write_private(os.path.join(folder, DATA_FILE), briefing.encode(), durable=False)
+    write_private(os.path.join(folder, BRIEFING_FILE), text.encode(), durable=False)

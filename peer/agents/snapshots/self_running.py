@@ -43,6 +43,7 @@ _PLAIN_CONFIG = rb"""(?x)(
     |\[branch\ "[\w./-]+"\]\n(\t(remote\ =\ \w+|merge\ =\ [\w./-]+)\n)*
     |\[user\]\n(\t(name|email)\ =\ [^\\\r\n]*\n)*
     )*"""
+_NAME_PATTERN = re.compile(_NAMES)
 
 
 class Baseline(NamedTuple):
@@ -70,7 +71,7 @@ class _Search:
         self._protected = set(protected)
         # After a move, the file system may ignore case, and take `agents.md` for `AGENTS.md`.
         self._targets = set(map(fold_name, (*targets, *protected)))
-        self._has_name = re.compile(_NAMES).fullmatch
+        self._has_name = _NAME_PATTERN.fullmatch
 
     def run(self, start: str = "") -> _Search:
         """Search the root, or one of its subdirectories."""

@@ -49,7 +49,7 @@ class ApiEngine(DriverEngine):
         tools = None if turn.defers_sandbox else self._launch_tools(turn, names)
         instructions = os.path.join(task_folder, "instructions.md") if turn.instructions else ""
         if instructions:
-            write_private(instructions, turn.instructions.encode(errors="replace"))
+            write_private(instructions, turn.instructions.encode(errors="replace"), durable=False)
         job = {
             "instructions": instructions,
             "log": os.path.join(task_folder, f"session-{turn.session}.jsonl"),

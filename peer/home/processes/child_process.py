@@ -193,6 +193,8 @@ def kill_leftover_processes(
         pids = find_processes_by_variable(variable, attempt_id)
         # A group stays listed, because the first signal may end the members that identify it.
         group_ids.update(find_recorded_groups(records, pids))
+        if not (pids or group_ids):
+            break
         group_ids = {group for group in group_ids if signal_process_group(group, signal_number)}
         for pid in pids:
             if get_process_group(pid) in group_ids:

@@ -76,15 +76,15 @@ def make_private_file(path: str) -> None:
         raise make_write_error(path, error) from error
 
 
-def write_private(path: str, data: bytes) -> None:
-    """Create or replace a file of mode 0600, atomically and durably."""
-    with open_atomic_private(path) as file:
+def write_private(path: str, data: bytes, *, durable: bool = True) -> None:
+    """Create or replace a file of mode 0600 atomically. If `durable`, it survives a power loss."""
+    with open_atomic_private(path, durable=durable) as file:
         file.write(data)
 
 
 @contextmanager
-def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
-    """Yield a file that atomically and durably replaces `path` when the block succeeds.
+def open_atomic_private(path: str, *, durable: bool = True) -> Iterator[IO[bytes]]:
+    """Yield a file that replaces `path` when the block succeeds, as `write_private` does.
 
     The file has mode 0600. Nothing is left behind if the block raises.
     """
@@ -96,9 +96,11 @@ def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
         with os.fdopen(descriptor, "wb+") as file:
             yield file
             file.flush()
-            sync_file(file.fileno())
+            if durable:
+                sync_file(file.fileno())
         replace_file(temporary, path)
-        sync_folder(os.path.dirname(path))
+        if durable:
+            sync_folder(os.path.dirname(path))
     except OSError as error:
         raise make_write_error(path, error) from error
     finally:

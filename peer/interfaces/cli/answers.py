@@ -1,8 +1,6 @@
-"""Send a message and wait for its recipients, for `peer send --wait`."""
+"""Wait for the recipients of a message, for `peer send --wait`."""
 
 from __future__ import annotations
-
-from typing import Any
 
 from peer.agents.status import list_agents
 from peer.bus.mail.access import may_read
@@ -10,36 +8,28 @@ from peer.bus.mail.message import Message
 from peer.bus.mail.replies import Stage
 from peer.bus.mail.send import Sent
 from peer.bus.mail.wake_report import explain_sent
-from peer.home.validation import validate_timeout
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message
 from peer.interfaces.operation import Result
-from peer.interfaces.operations.send import send
 from peer.interfaces.reading import open_mailbox
 from peer.trust.governance.home_peers import has_agents
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError
 
 
-def send_and_wait(
-    invocation: Invocation, arguments: dict[str, Any], stage: Stage, timeout_s: float | None
+def wait_for_recipients(
+    invocation: Invocation, local: LocalPeer, result: Result[Sent], stage: Stage, timeout_s: float
 ) -> None:
-    """Run `send`, print its result, and wait until each message has reached a stage.
+    """Print the result of `send`, and wait until each message has reached a stage.
 
     Raises:
         TimedOutError: A message has not reached the stage in time.
         SomaError: A recipient has answered only with an automatic notice, such as of a failure.
     """
-    if arguments["to"].strip() == "all":
-        raise UsageError("broadcasts are not acknowledged; remove --wait")
-    default_timeout_s = 600.0 if stage == "answer" else 60.0
-    timeout_s = validate_timeout(default_timeout_s if timeout_s is None else timeout_s)
-    if stage == "answer":
-        arguments["kind"] = arguments["kind"] or "question"
-    peer = invocation.open_peer()
-    result = send.run(peer.local, arguments)
+    peer = Peer.from_local(local)
     if stage != "answer" or result.error or not invocation.json:
         print_operation_result(invocation, result)
     if stage == "answer":

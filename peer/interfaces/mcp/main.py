@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING
 
 from peer.engines.connect.environment import repair_forwarded_variables
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from mcp.server import MCPServer
 
     from peer.agents.runner.context import RunningTurn
-    from peer.home.local_peer import LocalPeer
 
 
 SHUTDOWN_TIMEOUT_S = 2
@@ -103,15 +102,15 @@ def build_server(
 
 
 def build_turn_server(
-    locator: Locator, turn_path: str, reopen_agent: Callable[[], LocalPeer] | None = None
+    locator: Locator, turn_path: str, turn: RunningTurn | None = None
 ) -> TurnServer:
     """Build the server for the selected agent's turn, given the turn's value of PEER_TURN.
 
-    `reopen_agent` is that of a simulated `RunningTurn`.
+    `turn` is given in the turn's own process.
     """
     toolbox = Toolbox(locator, ToolRunner(locator))
-    toolbox.runner.reopen_agent = reopen_agent
-    with act_for_turn(turn_path):
+    toolbox.runner.reopen_agent = turn.reopen_agent if turn else None
+    with act_for_turn(turn_path), toolbox.runner.lend_peer(turn.peer) if turn else nullcontext():
         try:
             _add_turn_tools(toolbox, os.path.dirname(turn_path))
         finally:
@@ -154,7 +153,7 @@ def serve_turn(turn: RunningTurn) -> Iterator[str]:
     if turn.is_restricted:
         server = TurnServer(Toolbox(locator, ToolRunner(locator)), turn_path)  # It has no tool.
     else:
-        server = build_turn_server(locator, turn_path, turn.reopen_agent)
+        server = build_turn_server(locator, turn_path, turn)
     path = os.path.join(turn.folder, _RELAY_FILE)
     with relay.serve_relays(path, server.serve):
         yield path

@@ -8,8 +8,8 @@ kept short and does not list every argument.
 from __future__ import annotations
 
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import nullcontext
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 from functools import wraps
 from inspect import signature
 from typing import TYPE_CHECKING, Any
@@ -27,6 +27,7 @@ from peer.interfaces.locator import Locator
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -187,7 +188,9 @@ class ToolRunner:
 
     def get_peer(self) -> Peer:
         """Return this thread's `Peer`, reopening it if its database, key or settings changed."""
-        if self.reopen_agent is None:
+        if lent := getattr(self._thread_state, "lent", None):
+            self._thread_state.peer = lent
+        elif self.reopen_agent is None:
             folder, identity = self._locator.identity()
             files = stat_identity_files(folder)
             if getattr(self._thread_state, "files", None) != files:
@@ -200,6 +203,15 @@ class ToolRunner:
         peer.caller = Caller(self._get_session_id(), task=self.calling_task)
         self.on_open(peer)
         return peer
+
+    @contextmanager
+    def lend_peer(self, local: LocalPeer) -> Iterator[None]:
+        """Let this thread use a peer that is open already, and leave it open after the block."""
+        self._thread_state.lent = Peer.from_local(replace(local))
+        try:
+            yield
+        finally:
+            del self._thread_state.lent
 
     def close_peer(self) -> None:
         """Close this thread's `Peer`, if it has one."""

@@ -1,8 +1,8 @@
 """The conversation with an agent on any of its owner's machines, as a source for the view.
 
-Each poll reads the running turn's steps. The mail, the approvals and the agent's state cost more,
-and are read when a database or the turn has changed. Otherwise they are read every second while
-something is under way, and rarely while the chat is idle.
+Each poll reads the running turn's steps. The mail and the approvals are read when the host's
+database or the turn has changed. The agent's state costs most, and is read soon after any change,
+every second while something is under way, and rarely while the chat is idle.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ _MAX_TURNS = 10
 _OUTPUT_LINES = 5
 _DRAFT_COLUMNS = 72
 _MAX_STEP_CHARS = 220
+_MIN_RELOAD_INTERVAL_MS = 300  # A short turn changes the databases several times.
 _RELOAD_INTERVAL_MS = 1_000
 _IDLE_RELOAD_INTERVAL_MS = 15_000
 _FETCH_INTERVAL_MS = 3_000
@@ -81,8 +82,8 @@ class AgentConversation(Conversation):
         self._watch = watch
         self._has_editor = has_editor
         self._is_first_poll = True
-        self._version: object = None  # Of the agent's state.
-        self._stamp: object = None  # Of the host's database.
+        self._version: object = None  # At which the agent's state was read.
+        self._stamp: object = None  # At which the mail was read.
         self._hint = ""
         self._entries: list[Entry] = []  # They outlast a poll that fails halfway.
         self._listed_ids: set[str] = set()
@@ -94,7 +95,7 @@ class AgentConversation(Conversation):
         self._approvals: list[Approval] = []
         # A command's output usually becomes its answer, so it stays out of the transcript.
         self._output: deque[tuple[int, str]] = deque(maxlen=_OUTPUT_LINES)
-        self._next_fetch_ms = self._next_reload_ms = 0
+        self._next_fetch_ms = self._loaded_ms = 0
         self._open_turn = 0  # The turn that a cancellation would end.
         self._last_step = ""
         self._sent_id = ""
@@ -115,18 +116,17 @@ class AgentConversation(Conversation):
                 self._notify(f"the running turn has taken {format_count(len(steered), 'message')}")
         now_ms = self.host.clock.monotonic_ms()
         # This process's own decisions change the stamp through `request_update`.
-        stamp = self.host.home.db.get_change_stamp("key_value")
-        version = (self._watch.get_data_version(), live.turn)
-        is_due = now_ms >= self._next_reload_ms or not self._has_editor
-        has_changed = is_due or version != self._version or not self._agent.is_local
-        if is_due or (stamp, version) != (self._stamp, self._version):
-            if has_changed:
-                self._load_agent()
+        stamp = (self.host.home.db.get_change_stamp("key_value"), live.turn)
+        version = (stamp, self._watch.get_data_version())
+        is_idle = live.turn is None and not self._is_answer_awaited()
+        interval_ms = _IDLE_RELOAD_INTERVAL_MS if is_idle else _RELOAD_INTERVAL_MS
+        interval_ms = interval_ms if version == self._version else _MIN_RELOAD_INTERVAL_MS
+        if not self._has_editor or self._version is None or now_ms - self._loaded_ms >= interval_ms:
+            self._load_agent()
+            self._stamp, self._version, self._loaded_ms = None, version, now_ms
+        if stamp != self._stamp:
             self._reload(live.turn)
-            self._stamp, self._version = stamp, version
-            is_idle = live.turn is None and not self._is_answer_awaited()
-            interval_ms = _IDLE_RELOAD_INTERVAL_MS if is_idle else _RELOAD_INTERVAL_MS
-            self._next_reload_ms = now_ms + interval_ms
+            self._stamp = stamp
         entries, self._entries = self._entries, []
         output = [text for turn, text in self._output if turn == live.turn]
         output += textwrap.wrap(live.draft, _DRAFT_COLUMNS)[-_OUTPUT_LINES:]
@@ -294,7 +294,7 @@ class AgentConversation(Conversation):
             reply_to=question,
             may_answer=bool(question),
         )
-        self._stamp = None
+        self._stamp, self._loaded_ms = None, self.host.clock.monotonic_ms()
         if sent.state == "held":
             raise HumanNeededError(sending.describe_delivery(sent))
         self._sent_id = sent.ids[0]

@@ -47,7 +47,7 @@ from soma_protocol.records import record
 
 __all__ = ["Conversation", "Entry", "Status", "Update", "run_view"]
 
-POLL_INTERVAL_MS = 200  # While work is running. News on this machine wakes the view at once.
+POLL_INTERVAL_MS = 200  # While work is running, and briefly after an input or a wakeup.
 IDLE_POLL_INTERVAL_MS = 1_000
 SYNC_INTERVAL_MS = 1_000
 REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new entry.
@@ -312,13 +312,17 @@ class _TerminalView:
         click.echo(
             output.dim("  /help lists the commands. Ctrl-C offers to cancel. Ctrl-D leaves.")
         )
+        clock, idle_at_ms = self._host.clock, 0
         with self._editor.open(), listen_for_wakeups(self._host.folder, self._wake):
             while self._is_open:
                 self._is_woken = False
                 self._refresh()
-                interval_ms = POLL_INTERVAL_MS if self._status.is_busy else IDLE_POLL_INTERVAL_MS
+                is_idle = not self._status.is_busy and clock.monotonic_ms() >= idle_at_ms
+                interval_ms = IDLE_POLL_INTERVAL_MS if is_idle else POLL_INTERVAL_MS
                 try:
-                    self._handle(self._editor.inputs.get(timeout=interval_ms / 1000))
+                    typed = self._editor.inputs.get(timeout=interval_ms / 1000)
+                    idle_at_ms = clock.monotonic_ms() + IDLE_POLL_INTERVAL_MS
+                    self._handle(typed)
                 except Empty:
                     continue
                 except SomaError as error:

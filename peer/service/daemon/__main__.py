@@ -11,6 +11,7 @@ folder hangs, and otherwise that of the error.
 
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 from dataclasses import replace
@@ -72,4 +73,5 @@ def main(spec_json: str) -> int:
 
 
 if __name__ == "__main__":
+    gc.set_threshold(50_000, 20, 100)  # A tick allocates many objects, but leaves little garbage.
     sys.exit(main(sys.argv[1]))

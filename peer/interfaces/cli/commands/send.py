@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.home.validation import validate_timeout
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command
 from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.operations.send import send
+from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from peer.bus.mail.replies import Stage
@@ -40,9 +42,17 @@ def _wait_options(
     if stage is None:
         run(invocation, **arguments)
         return
-    from peer.interfaces.cli.answers import send_and_wait
+    if arguments["to"].strip() == "all":
+        raise UsageError("broadcasts are not acknowledged; remove --wait")
+    default_timeout_s = 600.0 if stage == "answer" else 60.0
+    timeout_s = validate_timeout(default_timeout_s if timeout is None else timeout)
+    if stage == "answer":
+        arguments["kind"] = arguments["kind"] or "question"
+    peer = invocation.open_context()
+    result = send.run(peer, arguments)
+    from peer.interfaces.cli.answers import wait_for_recipients  # The turn can begin meanwhile.
 
-    send_and_wait(invocation, arguments, stage, timeout)
+    wait_for_recipients(invocation, peer, result, stage, timeout_s)
 
 
 command = build_command(send)
