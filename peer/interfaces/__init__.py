@@ -8,6 +8,7 @@ api                    The Python API.
 cli                    The command line.
 terminal               The view of `peer chat`.
 mcp                    The server that gives agents their tools.
+prepared               The process from which the service forks turns, with their tools loaded.
 web                    The dashboard.
 chat                   Notifications and the conversation on a phone.
 gateway                The place at which the coding tools add tasks to a gateway.

@@ -106,6 +106,7 @@ def test_only_the_documented_strings_name_a_module_of_a_higher_layer(
     assert {path for path, _ in references} == {
         "peer/agents/runner/engine/turn_run.py",  # The server of a turn's tools.
         "peer/home/config/settings.py",  # Sections.
+        "peer/service/daemon/warm_start.py",  # The entry point of the prepared process.
         "peer/service/tick/channels.py",  # The entry point of the chat's process.
         "peer/trust/approvals/kinds.py",
     }, references
@@ -341,8 +342,9 @@ ALLOWED_GLOBAL_STATE = {
     "peer/service/tick/channels.py": {"_pings", "_started"},
     "peer/interfaces/web/agent.py": {"_read_copied_notes"},  # Keyed by a commit.
     "peer/channels/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
-    "peer/agents/runner/launcher.py": {"_started"},
-    "peer/agents/routines/checks.py": {"_started"},
+    "peer/agents/processes.py": {"_started"},
+    "peer/agents/definition/config.py": {"decode_agent_config"},  # Keyed by its bytes.
+    "peer/platform/process_trees.py": {"_spares"},  # A child of this process.
     "peer/agents/connections/kept_servers.py": {"keeper_threads"},  # Joined before the exit.
     "peer/interfaces/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},

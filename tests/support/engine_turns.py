@@ -11,6 +11,7 @@ import psutil
 
 from peer.agents.runner.launcher import TURN_LOCK
 from peer.home import lock
+from peer.home.marks import is_served
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import find_processes, read_arguments
@@ -93,10 +94,14 @@ class EngineAgent:
             if turns and turns[0]["outcome"] != "running" and not self.find_runners(index + 1):
                 return turns
             if not lock.is_held(folder, TURN_LOCK):
-                self.run("tick")
+                self._tick_unless_served()
             return []
 
         return wait_until(find_ended_turn, self.read_logs, timeout_s=TIMEOUT_S, interval_s=0.6)[0]
+
+    def _tick_unless_served(self) -> None:
+        if not is_served(str(self.account.get_peer_dir("core"))):  # The service starts turns warm.
+            self.run("tick")
 
     def read_logs(self) -> str:
         """Return the logs of all turns."""
@@ -105,7 +110,7 @@ class EngineAgent:
 
     def read_inbox(self) -> dict[str, str]:
         """Return the text of the host's latest message of each kind."""
-        self.run("tick")
+        wait_until(lambda: self.run("tick")["state"] != "busy")
         return {message["kind"]: message["text"] for message in self.run("inbox")}
 
     def snapshot(self) -> dict[str, str]:
@@ -136,7 +141,7 @@ class EngineAgent:
         def tick_unless_ready() -> bool:
             if is_ready():
                 return True
-            self.run("tick")
+            self._tick_unless_served()
             return False
 
         wait_until(tick_unless_ready, self.read_logs, timeout_s=TIMEOUT_S, interval_s=0.6)

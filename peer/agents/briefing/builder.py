@@ -350,8 +350,8 @@ def list_journal(
     for journal_id in dict.fromkeys(earlier.journal_id for earlier in turns):
         entries = peer.home[JournalStore].list_entries(journal_id)
         calls = peer.home[CallStore].list_in_journal(journal_id)
-        fields = {call.entry_id: _describe_call(peer, call) for call in calls}
-        actions += describe_actions(peer, entries, fields)
+        details = {call.entry_id: _describe_call(peer, call) for call in calls}
+        actions += describe_actions(peer, entries, details)
     for action in actions:
         action["text"] = one_line(action["text"], _ACTION_CHARS)
         action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)

@@ -440,11 +440,6 @@ class TurnBriefing(JsonModel):
         """Whether the turn can only answer one question of a linked cluster."""
         return any(cause.kind == LINKED for cause in self.causes)
 
-    @property
-    def has_teammates(self) -> bool:
-        """Whether its team has more than the one member that hosts it."""
-        return len(self.team) + self.omitted.get("team", 0) > 1
-
     def to_json(self) -> Row:
         """Return the content of `$PEER_TURN`, where each of the `sections` is a field."""
         fields = JsonModel.to_json(self)

@@ -197,7 +197,7 @@ def _list_new_memories(briefing: TurnBriefing) -> list[TurnMemory]:
     shown = {
         " ".join(text.split())
         for turn in briefing.recent_turns
-        for text in (turn.summary, *(row.text for row in (*turn.received, *turn.sent)))
+        for text in (turn.summary, *(row["text"] for row in (*turn.received, *turn.sent)))
     }
     return [row for row in briefing.memories if " ".join(row.text.split()) not in shown]
 
@@ -280,7 +280,7 @@ def _format_opening(
     yield _RULES.format(notes=names[0], limit=", within the values" if briefing.values else "")
     if not config.engines:
         yield _COMMAND_HINT.format(notes=notes)
-    if briefing.has_teammates:
+    if len(briefing.team) + briefing.omitted.get("team", 0) > 1:  # One of them is its owner.
         yield _TEAM_HINT
     yield from _explain_sharing(peer, briefing, config)
     if config.exports_insights or not config.engines:  # The tools name their readers too.

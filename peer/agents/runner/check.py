@@ -39,8 +39,8 @@ def main(folder: str, name: str, ticker_module: str = "") -> None:
         sleep_ms(_LOCK_RETRY_MS)
     routine = peer.home[RoutineStore].find(name) if ticker_module else None
     is_news = routine and (routine.watch or routine.notice or (routine.mail and routine.failures))
-    is_news = is_news or (routine and peer.home[TurnStore].list_causes("pending"))
-    if is_news and not delegate_tick(peer):
+    has_cause = routine and peer.home[TurnStore].list_causes("pending")
+    if (is_news or has_cause) and not delegate_tick(peer):
         peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
             load_ticker(ticker_module).tick_agent(peer)

@@ -13,8 +13,8 @@ from typing import Protocol, cast
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.wakeups import wake_listeners
 from peer.home.storage import state_keys
-from peer.home.wakeups import wake_listeners
 
 
 class Ticker(Protocol):

@@ -50,6 +50,7 @@ from peer.home.agent_facts import Guard, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.wakeups import wake_listeners
 from peer.home.secrets import SecretDetector
 from peer.home.shared_folder import DEFAULT_STALL_HINT
 from peer.home.storage import state_keys
@@ -58,7 +59,6 @@ from peer.home.validation import (
     validate_text,
     validate_topics,
 )
-from peer.home.wakeups import wake_listeners
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail

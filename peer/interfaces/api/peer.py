@@ -199,8 +199,8 @@ class Peer(PeerHandle):
 
         from peer.agents.runner.launcher import release_slot
         from peer.bus.mail.replies import wait_for_stage
+        from peer.home.processes.wakeups import listen_for_wakeups
         from peer.home.validation import validate_timeout
-        from peer.home.wakeups import listen_for_wakeups
         from peer.service.tick.request import request_tick
 
         news = Event()

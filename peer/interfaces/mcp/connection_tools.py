@@ -119,8 +119,8 @@ def _name_tool(server: str, tool: str, used_names: set[str]) -> str:
 
 
 def _call_api(toolbox: Toolbox, turn_folder: str, names: Sequence[str], arguments: Json) -> Json:
-    has_body = arguments.get("data") or arguments.get("uploads")
-    arguments = ({} if has_body else {"method": "GET"}) | arguments
+    if not (arguments.get("data") or arguments.get("uploads")):
+        arguments = {"method": "GET", **arguments}
     fields = [arguments.get(key) for key in _REQUIRED_ARGUMENTS]
     if problem := _describe_invalid_arguments(arguments, names):
         return _build_result(f"The call was not made: {problem}. Call it again.", is_error=True)

@@ -33,6 +33,7 @@ from peer.interfaces.operation import find_operation
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights
 from peer.interfaces.operations.message.reply import reply as reply_operation
 from peer.knowledge.questions.findings import is_searched_above
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.relay import LOCAL_TOPIC
 
@@ -221,19 +222,22 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
 
     Those whose text could cross a link name its readers.
     """
-    local, briefing = peer.local, open_turn(peer).briefing
+    local = peer.local
+    authorization = get_authorization(local)
+    has_goals = bool(authorization.policy.goals)
     is_exported = exports_insights(local.home)
-    has_others = briefing.has_teammates or bool(list_linked_clusters(local))
+    has_others = len(authorization.other_members) > 1 or bool(list_linked_clusters(local))
     readers = name_readers(local, is_exported=is_exported)
     readers += ", unless you set team_only" if is_exported else ""
     reach = "searches distant clusters' knowledge, and " if is_searched_above(local) else ""
     advice, unused = [], [] if is_exported else ["team_only"]
     if has_others:
         advice += [_TEAM_ADVICE, f"A question to `all` {reach}is for {readers}."]
-    if briefing.goals:
+    if has_goals:
         advice.append("goal: the id of the goal it serves.")
-    unused += ["after"] * (not has_others) + ["goal"] * (not briefing.goals)
-    is_alone = not (has_others or briefing.insights or any(briefing.sections.values()))
+    unused += ["after"] * (not has_others) + ["goal"] * (not has_goals)
+    # The owner too can publish an insight to rate, or a proposal to vote on.
+    is_alone = not (has_others or local.home.received.get_feed_positions())
     return [
         *list_operation_handlers("turn", is_alone=is_alone),
         _adapt_tool(send_message, advice, unused),

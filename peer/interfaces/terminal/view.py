@@ -26,10 +26,10 @@ import click
 from peer.agents.requests.board import RequestSummary
 from peer.bus.mail.message import MessageAction, describe_actions
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.wakeups import listen_for_wakeups
 from peer.home.shared_folder import WatchdogShare
 from peer.home.storage.paths import expand_user_path
 from peer.home.text import JsonModel, Row, format_count
-from peer.home.wakeups import listen_for_wakeups
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_actions

@@ -7,7 +7,7 @@
     loop         The main loop, which decides when to tick and applies backoff.
     watcher      Detection of new files, by change notifications or polling.
     agents       The ticks of the agents that the peer hosts.
-    warm_start   The start of their turns from the process `prepared`.
+    warm_start   The start of their turns from a prepared process.
     bridges      The ticks of its bridges to other clusters.
     alerts       Detection of critical alerts in feeds.
 

@@ -18,11 +18,11 @@ from peer.bus.delivery import pushes
 from peer.home.config.settings import RunSettings
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.wakeups import listen_for_wakeups
 from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import UnsentMonitor
 from peer.home.storage.paths import is_git_url, is_nats_url
 from peer.home.tick_report import TickReport
-from peer.home.wakeups import listen_for_wakeups
 from peer.service.daemon.agents import HostedAgents
 from peer.service.daemon.alerts import FeedTracker
 from peer.service.daemon.bridges import HostedBridges

@@ -12,7 +12,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 
 from peer.engines.environment import build_user_environment
 from peer.home.processes.subprocesses import ProcessPipes
@@ -22,7 +22,7 @@ from peer.platform.forking import CAN_FORK, TITLE_PADDING, ModuleRun
 from peer.platform.process_trees import start_background_process
 from peer.service.daemon.upgrade import is_installation_replaced
 
-PREPARED_MODULE = "peer.service.daemon.prepared"
+PREPARED_MODULE = "peer.interfaces.prepared"  # It loads the tools of a turn, in a higher layer.
 CONFIRMATION_TIMEOUT_S = (
     6  # It includes the imports, and is half the time that a turn has to start.
 )
@@ -58,10 +58,8 @@ class WarmStarter:
             return False
         run = ModuleRun(command, command[len(PEER_COMMAND) - 1], directory, environment)
         self._pipes.write(f"{json.dumps([*run, spare_module])}\n".encode())
-        with closing(
-            self._pipes.read_chunks(CONFIRMATION_TIMEOUT_S, allow_daemons=False)
-        ) as output:
-            is_confirmed = bool((next(output, None) or (0, b""))[1])
+        output = next(self._pipes.read_chunks(CONFIRMATION_TIMEOUT_S, allow_daemons=False), None)
+        is_confirmed = bool(output and output[1])
         if not is_confirmed:
             self._processes[-1].kill()
         if not (is_confirmed and CAN_FORK):
@@ -86,7 +84,7 @@ class WarmStarter:
             return
         self.close()
         self._processes = [process for process in self._processes if process.poll() is None]
-        command = [*python_command(PREPARED_MODULE), self._folder, TITLE_PADDING]
+        command = [*python_command(PREPARED_MODULE), self._folder, *[TITLE_PADDING] * CAN_FORK]
         with suppress(OSError):
             process = start_background_process(command, self._folder, variables, has_pipes=True)
             self._processes.append(process)

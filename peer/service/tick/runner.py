@@ -24,13 +24,13 @@ from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_fo
 from peer.home.clock import Clock
 from peer.home.local_peer import LocalPeer
 from peer.home.marks import JOB_INTERVAL_MS, SCHEDULED, has_mark, is_served
+from peer.home.processes.wakeups import wake_listeners
 from peer.home.shared_folder import WatchdogShare
 from peer.home.storage import open_home, state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.paths import DATABASE_FILE
 from peer.home.storage.problems import Problem
 from peer.home.tick_report import TickReport
-from peer.home.wakeups import wake_listeners
 from peer.service.tick.channels import CHANNEL_JOBS
 from peer.service.tick.jobs import Tick
 from peer.service.tick.phases import run_locked_tick

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 from peer.home.caller import get_agent_name, require_user
 from peer.home.extension_points import ExtensionPoint
 from peer.home.manifest import import_member
+from peer.home.processes.wakeups import wake_listeners
 from peer.home.storage import state_keys
 from peer.home.text import Row, format_timestamp
 from peer.trust.approvals.store import Approval, ApprovalStore, DecisionOptions
@@ -30,8 +31,7 @@ from soma_protocol import canonical
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.home.wakeups import wake_listeners
-from peer.home.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 ID_CHARS = 8
 ROUTINE_PREFIX = "the routine "  # It starts `Approval.requester` for a routine's run.

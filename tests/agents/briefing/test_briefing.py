@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
-from peer import Turn
+import re
+
+import pytest
+
+from peer import Turn, UsageError
 from peer.agents.briefing.models import decode_briefing
+from peer.agents.routines.status import format_local_time
+from peer.home.text import format_timestamp
+from peer.interfaces.conversation import send_to_agent
 from peer.membership.stewards.charters import add_goal
 
 
@@ -115,3 +122,57 @@ def test_last_turn_comes_with_the_question_that_it_answered(make_team) -> None:
         team.run()
     [last] = team.briefings["clerk"][-1].recent_turns
     assert [message.text for message in last.received] == ["Round all prices."]
+
+
+@pytest.mark.parametrize(
+    ("text", "answer"),
+    [
+        ("At nine. NO_REPLY", "At nine."),
+        ("At nine\n\n**NO_REPLY**\n", "At nine"),
+        ("NO_REPLY\nAt nine.\nHEARTBEAT_OK\nUntil five.", "At nine.\nUntil five."),
+        ("HEARTBEAT_OK - At nine.", "At nine."),
+        ("At nine.\nUNKNOWN", "At nine."),
+        ("Status: UNKNOWN", "Status: UNKNOWN"),
+        ("NO_REPLY means silence.", "NO_REPLY means silence."),
+        ("NO_REPLY\nNO_REPLY", None),
+    ],
+)
+def test_marker_is_not_part_of_an_answer(make_team, text: str, answer: str | None) -> None:
+    """PROMPT-5."""
+    team = make_team(clerk=lambda turn: text)
+    team.api().send("clerk", "When do you open?", kind="question")
+    team.run(2)
+    answers = [text for kind, text in team.read_inbox() if kind == "answer"]
+    assert answers == ([answer] if answer else [])
+
+
+def test_conversation_is_quoted_once(make_team) -> None:
+    """PROMPT-1."""
+    prompts: list[str] = []
+
+    def answer(turn: Turn) -> str:
+        prompts.append(turn.prompt)
+        return f"The price of oak is ANSWER{len(prompts)}."
+
+    team = make_team(clerk=answer)
+    for number in range(1, 9):
+        send_to_agent(team["core"], "clerk", f"What is the price of oak, QUESTION{number}?")
+        team.run(2)
+    marks = re.findall(r"(?:QUESTION|ANSWER)\d", prompts[-1])
+    assert len(marks) == len(set(marks))
+    assert {"QUESTION1", "ANSWER6", "QUESTION7", "ANSWER7", "QUESTION8"} <= set(marks)
+
+
+def test_reminder_takes_a_time_in_the_form_that_the_briefing_shows(make_team) -> None:
+    def remind(turn: Turn) -> None:
+        due_ms = team.clock.wall_ms() // 60_000 * 60_000 + 86_400_000
+        shown = format_local_time(team["clerk"], due_ms)
+        assert turn.add_routine("Call.", at=shown).next_at == format_timestamp(due_ms)
+        with pytest.raises(UsageError):
+            turn.add_routine("Write.", at=f"{shown.rpartition(' ')[0]} JST")
+
+    team = make_team(clerk=remind)
+    team.set_zone("clerk", "Europe/Berlin")
+    team.api().send("clerk", "Remind me.")
+    team.run()
+    assert [turn.outcome for turn in team.list_turns("clerk")] == ["done"]

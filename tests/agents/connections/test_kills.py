@@ -12,7 +12,7 @@ import random
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from threading import Lock, Thread
 from typing import Any, NamedTuple
@@ -21,10 +21,12 @@ import psutil
 import pytest
 
 from peer.agents.connections.store import StoredCall
+from peer.agents.runner.ticker import delegate_tick
 from peer.agents.turns.limits import resume_agent
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from tests.support import homes
+from tests.support.daemon_process import DaemonProcess
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import pause, wait_until
 from tests.support.processes import end_processes, find_processes, is_running, read_arguments
@@ -135,7 +137,8 @@ class Shop:
         """Tick without the delays and limits that follow a failure."""
         resume_agent(agent)
         homes.clear_retry_delays(agent)
-        self.run("tick")
+        if not delegate_tick(agent):  # Only the service starts processes warm.
+            self.run("tick")
 
     def wait_for_rest(self, agent: LocalPeer) -> list[StoredCall]:
         """Tick until only the owner can continue, and return the open calls."""
@@ -177,7 +180,7 @@ class Shop:
         self._join_killers()
 
 
-def run_batch(base: Path, kills: list[Kill]) -> Counter[str]:
+def run_batch(base: Path, kills: list[Kill], *, has_service: bool = False) -> Counter[str]:
     """Ask for one refund for each kill, check the outcomes, and count them.
 
     If the victims are senders, each refund needs an approval. Otherwise a pattern allows them.
@@ -185,13 +188,15 @@ def run_batch(base: Path, kills: list[Kill]) -> Counter[str]:
     account = make_network(base)
     shop = Shop(account, kills)
     allow = [] if kills[0].victim == "sender" else ["POST /refunds/*"]
-    with serve_http(shop.respond) as (url, requests):
+    with serve_http(shop.respond) as (url, requests), ExitStack() as stack:
         (base / "clerk").mkdir()
         (base / "clerk/agent.py").write_text(FUNCTION.format(count=len(kills)))
         (base / "clerk/agent.toml").write_text(
             f'python = "agent.py:turn"\n[connections.shop]\nurl = "{url}"\nallow = {allow}\n'
         )
         shop.run("agent", "add", "clerk", "clerk", "--yes")
+        if has_service:
+            stack.callback(DaemonProcess(account, "--as", "core").wait_until_ready().stop)
         shop.run("send", "clerk", "Refund these orders.", "--kind", "question")
         agent = open_peer(*select_identity(str(account.home), "peers", "clerk", None))
         with closing(agent.home):
@@ -203,6 +208,7 @@ def run_batch(base: Path, kills: list[Kill]) -> Counter[str]:
                         continue
                     for call in calls:
                         shop.decide(call, "--deny")
+                stack.close()
                 shop.run("tick")
                 inbox = shop.run("inbox", "--limit", "100")
             finally:
@@ -221,12 +227,15 @@ def run_batch(base: Path, kills: list[Kill]) -> Counter[str]:
     return counts
 
 
+@pytest.mark.parametrize("has_service", [False, True])
 @pytest.mark.parametrize("victims", [("command", "runner"), ("sender",)])
 def test_call_that_is_killed_in_flight_is_done_or_reported(
-    tmp_path: Path, victims: tuple[str, ...]
+    tmp_path: Path, victims: tuple[str, ...], *, has_service: bool
 ) -> None:
     """CALL-3, CALL-4."""
-    counts = run_batch(tmp_path, [Kill(victim, "received", 0) for victim in victims])
+    counts = run_batch(
+        tmp_path, [Kill(victim, "received", 0) for victim in victims], has_service=has_service
+    )
     assert counts.total() == len(victims)
 
 
@@ -246,6 +255,6 @@ def test_no_call_arrives_twice_in_200_random_kills(
         ]
         if kills:
             (tmp_path / str(batch)).mkdir()
-            counts += run_batch(tmp_path / str(batch), kills)
+            counts += run_batch(tmp_path / str(batch), kills, has_service=batch % 2 == 0)
     print(json.dumps(counts, indent=1, sort_keys=True))
     assert counts.total() == 100

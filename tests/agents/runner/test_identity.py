@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.agents import processes
 from peer.agents.briefing.commands import format_peer_command
 from peer.agents.runner import launcher
 from peer.agents.runner.launcher import start_turn
@@ -46,9 +47,9 @@ def begin_turn(laptop: Machine) -> str:
     laptop("send", "helper", "What is new?", "--kind", "question")
     laptop("tick")
     with laptop.open("helper") as agent:
-        launcher._started.clear()
+        processes._started.clear()
         start_turn(agent)
-        launcher._started.clear()
+        processes._started.clear()
     return str(max(laptop.get_peer_dir("helper").glob("turns/*")))
 
 

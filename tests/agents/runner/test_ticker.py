@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from peer.agents import processes
 from peer.agents.runner import launcher
 from peer.agents.runner.ticker import delegate_tick
 from peer.home import lock
@@ -30,7 +31,7 @@ def test_process_ends_its_turn_and_ticks_only_if_it_is_given_a_ticker(
     team.network.tick("echo")
     tick_count = homes.get_value(team["echo"], state_keys.TICK)
     launcher.start_turn(team["echo"], ticker_module)
-    process = launcher._started.pop()
+    process = processes._started.pop()
     wait_until(lambda: process.poll() is not None)
     assert process.returncode == 0
     assert [turn.outcome for turn in team.list_turns("echo")] == ["done"]
@@ -48,7 +49,7 @@ def test_process_leaves_the_tick_of_an_idle_agent_to_the_service(make_team) -> N
     tick_count = homes.get_value(team["echo"], state_keys.TICK)
     with lock.try_acquire(team["core"].folder, lock.DAEMON_LOCK):
         launcher.start_turn(team["echo"], AGENT_TICKER)
-        process = launcher._started.pop()
+        process = processes._started.pop()
         wait_until(lambda: process.poll() is not None)
     assert homes.get_value(team["echo"], state_keys.TICK) == tick_count
     assert homes.get_value(team["echo"], state_keys.TICK_REQUESTED_AT)
@@ -69,5 +70,5 @@ def test_service_serves_an_agents_request_for_a_tick_once(make_team) -> None:
             return agents.tick_due()
 
         assert [poll(), poll()] == [True, False]
-        assert delegate_tick(team["echo"], host)
+        assert delegate_tick(team["echo"])
         assert [poll(), poll()] == [True, False]

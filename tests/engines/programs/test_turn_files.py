@@ -31,7 +31,7 @@ def search_files(agent: str, folder: Path) -> list[ToolCall]:
             ToolCall("Grep", {"pattern": "[A-Z]+", "path": path, "output_mode": "content"}),
         ],
         "api": [
-            ToolCall("list_files", {"path": path}),
+            ToolCall("search_files", {"path": path}),
             ToolCall("search_files", {"pattern": "[A-Z]+", "path": path}),
         ],
     }.get(agent, [])

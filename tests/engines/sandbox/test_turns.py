@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -19,6 +20,7 @@ from tests.support.agents.model_replies import (
     build_reply,
     respond_in_order,
 )
+from tests.support.daemon_process import DaemonProcess
 from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, EngineAgent
 from tests.support.outsiders import ANSWER_OPTIONS, HIDDEN_WORDS, Outsider
 from tests.support.peer_cli import PeerCli
@@ -28,11 +30,18 @@ from tests.support.servers.json_server import Json, serve_json
 pytestmark = pytest.mark.integration
 
 
+with_both_starts = pytest.mark.parametrize("clerk", ["cold", "warm"], indirect=True)
+
+
 @pytest.fixture
-def clerk(account: PeerCli) -> EngineAgent:
-    return EngineAgent(account)
+def clerk(account: PeerCli, request: pytest.FixtureRequest) -> Iterator[EngineAgent]:
+    with ExitStack() as stack:
+        if getattr(request, "param", "") == "warm":
+            stack.callback(DaemonProcess(account, "--as", "core").wait_until_ready().stop)
+        yield EngineAgent(account)
 
 
+@with_both_starts
 def test_model_keeps_notes_but_changes_no_instruction_and_reads_no_secret(
     clerk: EngineAgent,
 ) -> None:
@@ -84,6 +93,7 @@ def test_server_without_tools_may_answer_in_plain_text_even_after_finish(
     assert clerk.read_inbox() == {"answer": "FOXTROT"}
 
 
+@with_both_starts
 def test_command_engine_answers_and_its_killed_turn_leaves_nothing(clerk: EngineAgent) -> None:
     """CONFINE-1, SNAPSHOT-1, SNAPSHOT-7."""
     script = """#!/bin/sh
@@ -130,6 +140,7 @@ def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     assert clerk.wait_for_turn(1)["outcome"] == "done"
 
 
+@with_both_starts
 def test_engine_that_answers_an_outsider_has_no_tool_file_or_network(clerk: EngineAgent) -> None:
     """CAUSE-141, CAUSE-142."""
     outsider = Outsider(clerk)

@@ -11,6 +11,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.engines.providers import list_providers
+from peer.home.config.settings import load_settings
 from peer.home.findings import finding_warn
 from peer.home.storage.paths import Identity, list_identities
 from peer.interfaces.cli.commands.setup import format_summary
@@ -18,6 +20,7 @@ from peer.interfaces.installation.network import NetworkChoice, enter_network
 from peer.interfaces.installation.setup_steps import SetupResult
 from soma_protocol.errors import UsageError
 from tests.support.peer_cli import PeerCli
+from tests.support.servers.json_server import serve_json
 
 SETUP = ("setup", "--yes", "--no-passphrase", "--json")
 PURGE = ("uninstall", "--purge", "--yes", "--json")
@@ -208,3 +211,21 @@ def test_summary_has_the_key_but_claims_no_membership_after_a_refusal(is_refused
     lines = format_summary("/home", SetupResult(identity, fingerprint="abc", failures=failures))
     labels = [line.split()[0] for line in lines]
     assert labels == (["key", "failed", "next"] if is_refused else ["network", "key", "next"])
+
+
+@pytest.mark.costly
+def test_setup_adds_a_running_ollama_once(laptop: PeerCli) -> None:
+    models = [{"name": "a:cloud", "remote_host": "x"}, {"name": "nomic-embed"}, {"name": "smol:3b"}]
+    with serve_json(lambda request: (404, {}), {"/api/tags": {"models": models}}) as (url, _):
+        laptop.env["OLLAMA_HOST"] = url.removeprefix("http://")
+        first, second = laptop(*SETUP).json, laptop(*SETUP).json
+    assert [any(url in change for change in run["changes"]) for run in (first, second)] == [
+        True,
+        False,
+    ]
+    assert "agents" not in [problem["check"] for problem in first["problems"]]
+    [(folder, _)] = list_identities(str(laptop.home), "peers")
+    provider = list_providers(load_settings(folder, {}))["ollama"]
+    assert (provider.url, provider.model) == (url, "smol:3b")
+    laptop("agent", "add", "clerk", "clerk", "--no-sandbox", "--every", "never", "--yes")
+    assert "ollama" in (laptop.base / "clerk/agent.toml").read_text()

@@ -19,7 +19,7 @@ from tests.support.turns import Team
 
 TURN_TOOLS = """
     send_message read_message read_document reply share_insight recall rate_insight raise_alert
-    add_routine list_routines remove_routine propose_change requests finish
+    add_routine remove_routine propose_change requests finish
 """
 
 
@@ -33,7 +33,7 @@ def locator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Locator
 
 @pytest.mark.usefixtures("locator")
 def test_turn_gets_the_tools_of_the_core(tmp_path: Path) -> None:
-    team = Team(tmp_path, clerk=lambda turn: "")
+    team = Team(tmp_path, clerk=lambda turn: "", books=lambda turn: "")
     home = get_home_root(team.network.folder("clerk"))
     agent = Locator(home=home, name="clerk", environment={})
     tools = main.build_turn_server(agent, "turn.json").list_tools()
@@ -60,3 +60,13 @@ def test_other_caller_gets_no_server(
     monkeypatch.setenv(TASK_VARIABLE, attempt)
     with pytest.raises(UsageError):
         main.build_server(locator)
+
+
+def test_agent_with_only_its_owner_gets_no_tool_for_a_team(tmp_path: Path) -> None:
+    """PROMPT-4."""
+    team = Team(tmp_path, clerk=lambda turn: "")
+    agent = Locator(home=get_home_root(team.network.folder("clerk")), name="clerk", environment={})
+    tools = {tool["name"]: tool for tool in main.build_turn_server(agent, "turn.json").list_tools()}
+    team.network.close()
+    assert not {"rate_insight", "propose", "vote", "call_api", "withdraw_call"} & tools.keys()
+    assert not {"after", "goal"} & tools["send_message"]["inputSchema"]["properties"].keys()

@@ -212,7 +212,7 @@ def test_client_of_the_sdk_uses_a_server_that_never_loads_the_sdk(
         with open(tmp_path / "imports", "w") as log:
             async with mcp.Client(mcp.stdio_client(server, log)) as client:
                 assert "finish" in {tool.name for tool in (await client.list_tools()).tools}
-                assert not (await client.call_tool("list_routines", {})).is_error
+                assert not (await client.call_tool("requests", {})).is_error
 
     pytest.importorskip("anyio").run(call)
     modules = set((tmp_path / "imports").read_text().split())

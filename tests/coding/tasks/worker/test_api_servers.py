@@ -61,8 +61,8 @@ def test_deviating_tool_call_runs_and_is_sent_back_in_the_standard_form(
 
 @pytest.mark.parametrize("arguments", ["", None, "null", "{}"])
 def test_empty_arguments_are_an_empty_object(agent: AgentRun, arguments: object) -> None:
-    agent.run(respond_in_order(call_with(arguments, "list_files")))
-    assert agent.calls == [("list_files", {})]
+    agent.run(respond_in_order(call_with(arguments, "search_files")))
+    assert agent.calls == [("search_files", {})]
 
 
 def test_arguments_written_as_text_get_the_types_of_the_schema(agent: AgentRun) -> None:

@@ -47,7 +47,7 @@ def test_files_are_written_listed_searched_and_read_in_pages(tools: ToolProcess)
     assert not tools.call_tool(
         "write_file", {"path": "a/b.txt", "content": "".join(lines)}
     ).is_error
-    assert tools.call_tool("list_files", {"glob": "**/*.txt"}).text == "a/b.txt\n"
+    assert tools.call_tool("search_files", {"glob": "**/*.txt"}).text == "a/b.txt\n"
     assert tools.call_tool("search_files", {"pattern": "«77»"}).text == f"a/b.txt:77:{lines[76]}"
     page = tools.call_tool("read_file", {"path": "a/b.txt", "offset": 4_999}).text
     assert page == "".join(lines[-2:])
@@ -89,7 +89,7 @@ def test_tools_without_a_sandbox_stay_in_the_tasks_directories(
     assert tools.call_tool("read_file", {"path": str(note)}).text == "invoice"
     for path in (str(secret), "../secret", "link", "parent/secret", f"{note.parent}/../secret"):
         assert tools.call_tool("read_file", {"path": path}).is_error
-        assert tools.call_tool("list_files", {"path": path}).is_error
+        assert tools.call_tool("search_files", {"path": path}).is_error
         tools.call_tool("write_file", {"path": path, "content": "tin"})
     (work / "other-link").symlink_to(secret)
     assert "copper" not in tools.call_tool("search_files", {"pattern": "."}).text
@@ -126,4 +126,4 @@ def test_tools_start_again_after_a_command_has_killed_them(tools: ToolProcess) -
 def test_failure_to_start_is_raised_with_the_programs_output(work: Path) -> None:
     tools = ToolProcess(["sh", "-c", "echo Q7 >&2"], str(work), os.environ, NAMES)
     with pytest.raises(ToolStartError, match="Q7"):
-        tools.call_tool("list_files", {})
+        tools.call_tool("search_files", {})

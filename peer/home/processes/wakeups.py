@@ -18,6 +18,7 @@ from peer.home.storage.paths import make_private_folder
 from soma_protocol.errors import HomeError
 
 _FOLDER = "listeners"  # In the host's directory. Each file is named `PID.PORT`.
+_MAX_DATAGRAM_BYTES = 1 << 16  # Windows would refuse one that does not fit.
 _ADDRESS = "127.0.0.1"
 
 
@@ -73,7 +74,10 @@ def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: Exit
 
     def receive() -> None:
         with suppress(OSError):
-            while receiver.recvfrom(1) and not closed.is_set():
+            while True:
+                receiver.recv(_MAX_DATAGRAM_BYTES)
+                if closed.is_set():
+                    return
                 on_wakeup()
 
     def stop() -> None:

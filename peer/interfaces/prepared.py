@@ -1,8 +1,10 @@
 """Entry point of a daemon's prepared process, from which its turns start without imports (WARM-1).
 
+    python -m peer.interfaces.prepared FOLDER [TITLE_PADDING]
+
 It reads one request on each line of stdin, confirms it with a line on stdout, and ends with stdin.
 It opens no home. A child reads each request, so that no variable of a turn enters this process
-either. Where forking is unsafe, this process itself runs its only request.
+either. Without the padding, it forks nothing, and itself runs its only request.
 """
 
 from __future__ import annotations
@@ -93,12 +95,14 @@ def _read_request() -> tuple[ModuleRun, str]:
 
 def main() -> None:
     """Load the modules, and run each request in a process of its own."""
-    forking.set_title(sys.orig_argv[:-1])
+    may_fork = sys.argv[-1] == forking.TITLE_PADDING
+    if may_fork:
+        forking.set_title(sys.orig_argv[:-1])
     forking.skip_final_cleanup()
     load_modules()
     gc.collect()
     gc.freeze()  # The pages of these objects then stay shared with the children.
-    confirmation = _fork_for_next_request() if forking.CAN_FORK else None
+    confirmation = _fork_for_next_request() if may_fork else None
     run, spare_module = _read_request()
     if confirmation is not None:
         os.write(confirmation, b"\n")
@@ -108,7 +112,7 @@ def main() -> None:
         for stream in (sys.stdin, sys.stdout):
             os.dup2(nothing.fileno(), stream.fileno())
     run.adopt()
-    if spare_module and forking.CAN_FORK:
+    if spare_module and may_fork:
         with suppress(OSError):  # The engine then starts as without the service.
             process_trees.keep_spare(
                 forking.SpareProcess(python_command(spare_module), spare_module)
