@@ -23,7 +23,12 @@ def start_agent_process(
     assert agent.folder is not None
     command = [*python_command(module), agent.folder, *arguments]
     if not (agent.start_warm and agent.start_warm(command, agent.folder, spare_module)):
-        _started.append(start_user_process(get_home_root(agent.folder), command, agent.folder))
+        reap_later(start_user_process(get_home_root(agent.folder), command, agent.folder))
+
+
+def reap_later(process: subprocess.Popen[bytes]) -> None:
+    """Keep a child until `reap_agent_processes` finds that it has ended."""
+    _started.append(process)
 
 
 def reap_agent_processes() -> None:

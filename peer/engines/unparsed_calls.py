@@ -28,7 +28,8 @@ _NAMED_FORMS = (
     r"""(?:^|[{<`])["'`]?(NAME)\b["'`]?\s*[:>]?\s*(?:\{\s*"|<\w+>|\w+=)""",  # A name, then a body.
 )
 _NAMED_CALLS = [
-    re.compile(form.replace("NAME", r"\w+"), re.DOTALL | re.MULTILINE) for form in _NAMED_FORMS
+    re.compile(form.replace("NAME", r"\w+"), re.DOTALL | re.IGNORECASE | re.MULTILINE)
+    for form in _NAMED_FORMS
 ]
 
 

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
+from peer.agents.processes import reap_later
 from peer.engines.environment import build_user_environment
 from peer.home.processes.subprocesses import ProcessPipes
 from peer.home.storage.paths import get_home_root
@@ -37,7 +38,7 @@ class WarmStarter:
         """Start no process yet."""
         self._folder = host_folder
         self._pipes: ProcessPipes | None = None
-        self._processes: list[subprocess.Popen[bytes]] = []  # The last one has the pipes.
+        self._process: subprocess.Popen[bytes] | None = None
         self._stamp: object = None
 
     def prepare(self) -> None:
@@ -54,14 +55,14 @@ class WarmStarter:
         """
         environment = build_user_environment(get_home_root(self._folder))
         self._prepare(environment)
-        if self._pipes is None:
+        if self._pipes is None or self._process is None:
             return False
         run = ModuleRun(command, command[len(PEER_COMMAND) - 1], directory, environment)
         self._pipes.write(f"{json.dumps([*run, spare_module])}\n".encode())
         output = next(self._pipes.read_chunks(CONFIRMATION_TIMEOUT_S, allow_daemons=False), None)
         is_confirmed = bool(output and output[1])
         if not is_confirmed:
-            self._processes[-1].kill()
+            self._process.kill()
         if not (is_confirmed and CAN_FORK):
             self.close()
             self._prepare(environment)
@@ -83,12 +84,11 @@ class WarmStarter:
         if stamp == self._stamp and not is_installation_replaced():
             return
         self.close()
-        self._processes = [process for process in self._processes if process.poll() is None]
         command = [*python_command(PREPARED_MODULE), self._folder, *[TITLE_PADDING] * CAN_FORK]
         with suppress(OSError):
             process = start_background_process(command, self._folder, variables, has_pipes=True)
-            self._processes.append(process)
-            self._pipes, self._stamp = ProcessPipes(process), stamp
+            reap_later(process)
+            self._process, self._pipes, self._stamp = process, ProcessPipes(process), stamp
 
 
 def _stat_import_path() -> list[int]:

@@ -146,8 +146,9 @@ def test_marker_is_not_part_of_an_answer(make_team, text: str, answer: str | Non
     assert answers == ([answer] if answer else [])
 
 
-def test_conversation_is_quoted_once(make_team) -> None:
+def test_conversation_is_quoted_once(make_team, monkeypatch: pytest.MonkeyPatch) -> None:
     """PROMPT-1."""
+    monkeypatch.setattr("peer.interfaces.conversation.tick_unattended_agents", lambda host: None)
     prompts: list[str] = []
 
     def answer(turn: Turn) -> str:

@@ -228,4 +228,4 @@ def test_setup_adds_a_running_ollama_once(laptop: PeerCli) -> None:
     provider = list_providers(load_settings(folder, {}))["ollama"]
     assert (provider.url, provider.model) == (url, "smol:3b")
     laptop("agent", "add", "clerk", "clerk", "--no-sandbox", "--every", "never", "--yes")
-    assert "ollama" in (laptop.base / "clerk/agent.toml").read_text()
+    assert "ollama" in laptop("agent", "show", "clerk", "--json").stdout
