@@ -10,23 +10,28 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from peer.agents.briefing.builder import list_journal
 from peer.agents.briefing.commands import format_command_hints
+from peer.agents.briefing.history import (
+    format_journal_turns,
+    format_memories,
+    format_recent_turn,
+    format_recent_turns,
+    list_continued_messages,
+    list_new_memories,
+    list_other_turns,
+)
 from peer.agents.briefing.models import (
     HeldCall,
-    JournalTurn,
     OpenRequest,
-    RecentTurn,
     Teammate,
     TopicRecord,
     TurnBriefing,
     TurnCall,
     TurnInsight,
-    TurnMemory,
     TurnMessage,
 )
 from peer.agents.connections.results import CORRECTION_NOTICE, MAX_REPLY_CHARS
@@ -36,12 +41,12 @@ from peer.agents.connections.transport import Call
 from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.definition.directory import find_notes
 from peer.agents.definition.rules import describe_rule
-from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN, is_silent
-from peer.agents.journal.descriptions import QuotedMessage, format_action
+from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
+from peer.agents.journal.descriptions import QuotedMessage
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
 from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import TurnHooks, list_sections
-from peer.agents.turns.store import HEARTBEAT, TurnRecord
+from peer.agents.turns.store import HEARTBEAT
 from peer.agents.workspace.store import ProposedChange
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.extension_points import list_hooks
@@ -161,20 +166,20 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
         "held_calls": _format_held_call,
         "routines": partial(_format_routine, peer),
         "requests": partial(_format_open_request, briefing),
-        "recent_turns": partial(_format_turn, peer),
+        "recent_turns": partial(format_recent_turn, peer),
     }
     for section in list_sections():
         if not section.is_introduction:
             rows = briefing.sections[section.name]
             optional[section.name] = [row for row in rows if row["id"] not in cause_ids]
             formatters[section.name] = section.format_row
-    optional["recent_turns"] = list(_list_other_turns(briefing)[-2::-1])
+    optional["recent_turns"] = list(list_other_turns(briefing)[-2::-1])
     sizes = {
         name: [len(formatters[name](row).encode()) + 1 for row in rows]
         for name, rows in optional.items()
     }
     frame = replace(briefing, messages=(), checklist="", causes=(), journal=(), memories=())
-    frame = replace(frame, mail_history=(), recent_turns=_list_other_turns(briefing))
+    frame = replace(frame, mail_history=(), recent_turns=list_other_turns(briefing))
     excess_bytes = len(format_briefing(peer, frame).encode()) - MAX_BRIEFING_BYTES
     dropped: dict[str, list[Row]] = {}
     while excess_bytes > 0 and any(sizes.values()):
@@ -189,17 +194,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
         else:
             kept = [row for row in getattr(briefing, name) if row not in rows]
             briefing = replace(briefing, omitted=omitted, **{name: kept})
-    return replace(briefing, memories=_list_new_memories(briefing))
-
-
-def _list_new_memories(briefing: TurnBriefing) -> list[TurnMemory]:
-    """Return the memories that the remaining recent turns do not quote in full."""
-    shown = {
-        " ".join(text.split())
-        for turn in briefing.recent_turns
-        for text in (turn.summary, *(row["text"] for row in (*turn.received, *turn.sent)))
-    }
-    return [row for row in briefing.memories if " ".join(row.text.split()) not in shown]
+    return replace(briefing, memories=list_new_memories(briefing))
 
 
 def split_briefing(text: str) -> tuple[str, str]:
@@ -247,16 +242,12 @@ def format_briefing(
         ("held_calls", "Your held calls", _format_held_calls(briefing, config)),
         ("routines", "Your routines", _format_routines(peer, briefing, config)),
         ("requests", _OPEN_TITLE, map(partial(_format_open_request, briefing), briefing.requests)),
-        ("memories", _MEMORY_TITLE, _format_memories(peer, briefing)),
-        (
-            "recent_turns",
-            "Your last turns, which are over",
-            map(partial(_format_turn, peer), _list_other_turns(briefing)),
-        ),
+        ("memories", _MEMORY_TITLE, format_memories(peer, briefing)),
+        ("recent_turns", "Your last turns, which are over", format_recent_turns(peer, briefing)),
         ("file_notices", "Changes to your files", map(_format_file_notice, briefing.file_notices)),
         ("mail_history", _MAIL_TITLE, map(_format_earlier_mail, briefing.mail_history)),
         ("inputs", "The request that you are continuing", _format_requests(peer, briefing)),
-        ("journal", _JOURNAL_TITLE, _format_journal(peer, briefing)),
+        ("journal", _JOURNAL_TITLE, format_journal_turns(peer, briefing)),
         ("task", "Your task", [_describe_task(peer, briefing, config)]),
         ("causes", "Why you were woken", _format_causes(peer, briefing)),
     ]
@@ -286,15 +277,6 @@ def _format_opening(
     if config.exports_insights or not config.engines:  # The tools name their readers too.
         yield _describe_audience(briefing, config)
     yield from (line for hooks in list_hooks(TurnHooks) for line in hooks.list_grants(peer))
-
-
-def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
-    """Return the actions of a running turn as a section for a runner that takes it over, or ""."""
-    rows, omitted = list_journal(peer, turn, before_id=turn.id + 1)
-    lines = [line for row in rows if row.id == turn.id for line in _format_actions(row)]
-    title = "# This turn has already begun. These actions have happened; do not repeat them"
-    remark = [f"({omitted} more are not shown)"] if omitted else []
-    return "\n".join([title, *lines, *remark]) if lines else ""
 
 
 def format_steering(message: TurnMessage) -> str:
@@ -361,15 +343,6 @@ def _format_file_notice(notice: FileNotice) -> str:
     return f"Turn {notice.turn}: {texts[notice.event]} They include:\n{paths}"
 
 
-def _list_other_turns(briefing: TurnBriefing) -> list[RecentTurn]:
-    journal_ids = {row.id for row in briefing.journal}
-    return [row for row in briefing.recent_turns if row.id not in journal_ids]
-
-
-def _list_requests(briefing: TurnBriefing) -> list[TurnMessage]:
-    return [message for cause in briefing.causes if (message := cause.message)]
-
-
 def _is_continued(briefing: TurnBriefing) -> bool:
     return any(cause.is_continued for cause in briefing.causes)
 
@@ -377,7 +350,7 @@ def _is_continued(briefing: TurnBriefing) -> bool:
 def _format_requests(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     if _is_continued(briefing):
         yield from _format_standing_work(peer, briefing)
-    yield from map(_format_message, _list_requests(briefing))
+    yield from map(_format_message, list_continued_messages(briefing))
 
 
 def _format_routines(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfig) -> Iterator[str]:
@@ -431,57 +404,6 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
         yield quote_untrusted(f"{row.id[:8]} from {row.sender} to {row.to}: {row.text}")
     if count := briefing.omitted.get("offers"):
         yield f"({count} more offers are not shown)"
-
-
-def _collect_quoted_ids(briefing: TurnBriefing) -> set[str]:
-    """Return the ids of the mails, and of the messages that are quoted with the turn's causes."""
-    messages = [*briefing.messages, *_list_requests(briefing)]
-    rows = [*briefing.mail_history, *(row for message in messages for row in message.history)]
-    return {row.id for row in rows} | {message.id for message in messages}
-
-
-def _format_journal(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
-    quoted_ids = _collect_quoted_ids(briefing)
-    for row in briefing.journal:
-        lines = []
-        for entry in row.inputs:
-            origin = f"message {entry.id[:8]} from {entry.sender}" if entry.id else entry.sender
-            lines += _quote_once(f"- it served {origin}", entry.id, entry.text, quoted_ids)
-        lines += _format_actions(row, quoted_ids)
-        if _has_own_summary(row.summary, [action.text for action in row.actions]):
-            lines += ["- its summary:", quote_untrusted(row.summary)]
-        if row.error:
-            lines += ["- after that, the turn was cut off:", quote_untrusted(row.error)]
-        yield "\n".join([f"Turn {row.id}, on {format_local_time(peer, row.started_at)}:", *lines])
-
-
-def _has_own_summary(summary: str, texts: Iterable[str]) -> bool:
-    """Return whether a turn's summary is more than one of its messages. Either may be cut."""
-    start = summary.removesuffix("…")
-    starts = [text.removesuffix("…") for text in texts if text.endswith("…")]
-    is_repeated = any(text.startswith(start) for text in texts) or start.startswith((*starts,))
-    return not (is_silent(summary) or is_repeated)
-
-
-def _quote_once(heading: str, id: str | None, text: str, quoted_ids: Container[str]) -> list[str]:
-    if id and id in quoted_ids:
-        return [f"{heading}, which is quoted with its conversation"]
-    return [f"{heading}:", quote_untrusted(text)]
-
-
-def _format_actions(turn: JournalTurn, quoted_ids: Container[str] = ()) -> Iterator[str]:
-    for action in turn.actions:
-        if action.mail:
-            text = one_line(action.text, _CALL_DATA_CHARS // 2)
-            heading = f"- {format_action(action)}, sent mail {action.mail}"
-            yield from _quote_once(heading, action.mail, text, quoted_ids)
-            continue
-        yield from _quote_once(f"- {format_action(action)}", action.id, action.text, quoted_ids)
-        if action.id is None and action.result:
-            yield quote_untrusted(f"Result: {action.result}")
-        for reply in action.replies:
-            heading = f"  Reply {reply.id[:8]} from {reply.sender}"
-            yield from _quote_once(heading, reply.id, reply.text, quoted_ids)
 
 
 def _format_sections(
@@ -539,21 +461,6 @@ def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
         yield from map(format_insight, linked)
 
 
-def _format_memories(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
-    for row in briefing.memories:
-        origin = {
-            "turn": f"your summary of turn {row.id}",
-            "action": f"your action in turn {row.id}",
-            "file": f"the file {row.id}",
-        }.get(row.kind, f"{row.kind} {row.id[:8]} from {row.sender} to {row.to}")
-        part = "part of " if row.is_part else ""
-        # On a single line, a text cannot pose as another record with its own date and sender.
-        line = f"{format_local_time(peer, row.at)}, {part}{origin}: {row.text}"
-        yield quote_untrusted(" ".join(line.split()))
-    if count := briefing.omitted.get("unsearched_files"):
-        yield f"({count} Markdown files or folders exceed the limits, and are not searched)"
-
-
 def _format_record(row: TopicRecord) -> str:
     counts = [
         format_count(row[f"{noun}s"], noun) for noun in ("insight", "answer") if row[f"{noun}s"]
@@ -569,32 +476,12 @@ def format_insight(row: TurnInsight) -> str:
     return quote_untrusted(f"{row.id[:8]} from {row.sender}{score}, {age}: {row.text}")
 
 
-def _format_turn(peer: LocalPeer, row: RecentTurn) -> str:
-    summary = row.summary or "(no summary)"
-    is_sent = row.sent and not _has_own_summary(summary, [sent.text for sent in row.sent])
-    lines = [] if is_sent else [summary]
-    for sent in row.sent:
-        lines.append(f"Sent {sent.kind} {sent.id[:8]} to {sent.to}: {sent.text}")
-        lines += [
-            f"  Reply {reply.id[:8]} from {reply.sender}: {reply.text}" for reply in sent.replies
-        ]
-    lines += row.calls
-    state = row.outcome
-    if row.cancelled is not None:
-        state = "cancelled, so do not carry on with it; nothing was undone"
-        lines += row.cancelled
-    routine = f"routine {row.routine}, " if row.routine else ""
-    heading = f"{format_local_time(peer, row.started_at)}, {routine}{state}:"
-    received = [
-        f"Message {entry.id[:8]} from {entry.sender}: {entry.text}" for entry in row.received
-    ]
-    return "\n".join([heading, *map(quote_untrusted, [*received, *lines])])
-
-
 def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     if any(cause.may_be_begun for cause in briefing.causes):
         yield _DOUBT_NOTICE
-    message_ids = {message.id for message in (*briefing.messages, *_list_requests(briefing))}
+    message_ids = {
+        message.id for message in (*briefing.messages, *list_continued_messages(briefing))
+    }
     for cause in briefing.causes:
         if cause.id not in message_ids and cause.routine is None and cause.kind != CALL:
             yield cause.text

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from peer.agents.briefing.prompt import format_journal
+from peer.agents.briefing.history import format_journal
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.runner import conversations
 from peer.agents.runner.context import RunningTurn
