@@ -228,7 +228,7 @@ class _Candidate:
         residents: list[int],
         prepare: Callable[[str], object] = str,
     ) -> None:
-        """`prepare` gets each question unmeasured. See `measure_usage` for the lists."""
+        """Create a candidate. `prepare` is not measured; see `measure_usage` for the lists."""
         self.request_bytes = 0
         self._ask = ask
         self._prepare = prepare
@@ -253,7 +253,7 @@ class _Candidate:
         work = partial(self._get_answer, self._prepare_question())
         return measure_usage(work, self._helpers, self._residents).peak_mib
 
-    def measure_both(self) -> tuple[float, float]:
+    def measure_time_and_cpu(self) -> tuple[float, float]:
         """Return the seconds and the CPU seconds of one answer."""
         cpu_s = self.measure_cpu()
         return self._seconds, cpu_s
@@ -343,7 +343,7 @@ def _report_idleness(
     if not minutes:
         print(f"  An answer after a long pause is not measured: set {IDLE_VARIABLE}=30")
         return
-    results = {name: candidates[name].measure_both() for name in (NANOBOT, HERMES, CHAT)}
+    results = {name: candidates[name].measure_time_and_cpu() for name in (NANOBOT, HERMES, CHAT)}
     for name, (time_s, cpu_s) in results.items():
         print(f"  {name}: {format_seconds(time_s)}, and {format_seconds(cpu_s)} of CPU time")
     for index, label in enumerate(("time", "CPU time")):

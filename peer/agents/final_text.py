@@ -50,16 +50,11 @@ MAX_LINKED_ANSWER_BYTES = 8_000
 _SILENT_TEXTS = ("", NO_REPLY, HEARTBEAT_OK)
 _ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
-_WORDS = f"{NO_REPLY}|{HEARTBEAT_OK}|{UNKNOWN}"
-_OPENING, _CLOSING = r"[*_`\"'(<\[]{0,3}", r"[*_`\"')>\].]{0,4}"
-_SILENCE = rf"{_OPENING}(?:{NO_REPLY}|{HEARTBEAT_OK}){_CLOSING}"
-_STRAY_MARKER = re.compile(
-    rf"(?m)^[ \t]*{_SILENCE}[ \t\r]*$\n?"  # A line of its own.
-    rf"|\A\s*{_SILENCE}(?:(?<=\.)| ?[:\u2013\u2014-])\s+"  # Before the first sentence.
-    rf"|(?:(?<=[.!?])|(?<=\S)[ \t]){_SILENCE}\s*\Z"  # After the last one.
-    # UNKNOWN is also an ordinary value, as in "Status: UNKNOWN".
-    rf"|(?<=[.!?])\s+{_OPENING}{UNKNOWN}{_CLOSING}\s*\Z"
-)
+# Code is matched first, and kept. A marker begins a sentence, or ends the text without a full stop.
+_STRAY_MARKER = r"""(?msx) (?P<code>```.*?```)
+    | (?:^|(?<=[.!?]\ )|(?<=\u3002)) [*_`(\[]{0,2} (?:WORDS) [*_`)\]]{0,2} \.?
+      (?: [ \t\r]*+$\n? | \ (?:[-\u2013\u2014]\ |(?=[A-Z])) )
+    | (?<=[\w)%]) \ (?!UNKNOWN) (?:WORDS) \s*+\Z"""
 
 
 class Reader(NamedTuple):
@@ -229,19 +224,23 @@ def is_silent(text: str) -> bool:
     return text.strip(_MARKUP) in _SILENT_TEXTS
 
 
-def remove_markers(text: str) -> str:
-    """Remove the reserved words that a model has put around other text, or on lines of their own.
+def remove_markers(text: str, words: Sequence[str] = (NO_REPLY, HEARTBEAT_OK)) -> str:
+    """Remove the reserved words that stand beside the sentences of a text, outside its code.
 
-    A text that consists of such words becomes the first of them. A sentence about one is unchanged.
+    A text that consists of such words becomes the first of them.
     """
-    if rest := _STRAY_MARKER.sub("", text).strip():
-        return text if rest == text.strip() else rest
-    word = re.search(_WORDS, text)
-    return word[0] if word else text
+    if not (found := [word for word in words if word in text]):
+        return text
+    pattern = re.compile(_STRAY_MARKER.replace("WORDS", "|".join(found)))
+    rest = text
+    for _ in range(2):  # Removing one may leave another at the start of a sentence.
+        rest = pattern.sub(lambda match: match["code"] or "", rest)
+    return text if rest == text else rest.strip() or min(found, key=text.index)
 
 
 def extract_linked_answer(text: str) -> str:
     """Return the answer in a restricted turn's final text, or "" if it declines."""
+    text = remove_markers(text, [UNKNOWN])
     is_declined = is_silent(text) or text.strip(_MARKUP) == UNKNOWN
     return "" if is_declined else _fit_text(trim_text(text), MAX_LINKED_ANSWER_BYTES)
 
@@ -258,6 +257,7 @@ def _choose_body(
     """Return the body to send, or None, and whether it is automatic."""
     question = reader.question
     is_to_team = question is not None and question.audience == ALL
+    text = remove_markers(text, [UNKNOWN]) if is_to_team else text  # Elsewhere it is a word.
     word = text.strip(_MARKUP)
     text = _fit_text(trim_text(text))
     is_dropped = is_silent(text) or (is_to_team and word == UNKNOWN)

@@ -14,17 +14,19 @@ from urllib.parse import urlsplit
 from peer.engines.json_fields import get_number, get_text, list_objects, parse_object
 from peer.home.http import HttpRequestError, send_request
 
-NAME = "ollama"  # Of the provider that `peer setup` adds.
-FINGERPRINT = "fp_ollama"  # The `system_fingerprint` of its responses.
+NAME = "ollama"  # `peer setup` gives its provider this name.
+FINGERPRINT = "fp_ollama"  # Its responses have this `system_fingerprint`.
 LOADED_MODELS = "/api/ps"
 VERSION = "/api/version"
 MODEL_DETAILS = "/api/show"
-_DEFAULT_SAMPLING = {"temperature": 0.8, "top_p": 0.9}  # Those of Ollama's own API.
+_DEFAULT_SAMPLING = {"temperature": 0.8, "top_p": 0.9}  # Ollama's own API uses these.
 _DEFAULT_PORT = 11434
 _LOOKUP_TIMEOUT_S = 2
 _ADVISED_TOKENS = 16_384
-_TYPICAL_BYTES_PER_TOKEN = 3  # Of a tool's output, which is denser than prose.
-_MAX_BYTES_PER_TOKEN = 8  # No ordinary text has longer tokens on average.
+_MIN_BYTES_PER_TOKEN = 1.5  # Tables of numbers are this dense.
+_MAX_BYTES_PER_TOKEN = 6  # Prose in JSON has about 4.5.
+_NEARLY_FULL = 0.9  # The loss of a short message does not show in the count.
+_WINDOW_STEP_TOKENS = 512  # A count that is a multiple of this is probably a window's size.
 
 
 class OllamaServer(NamedTuple):
@@ -88,7 +90,7 @@ class ContextWindow:
 
     def __init__(self) -> None:
         self.size = 0
-        self._fitting_bytes = self._fitting_tokens = 0  # Of the last request that was read whole.
+        self._fitting_bytes = self._fitting_tokens = 0  # The last request that was read whole.
         self._read_tokens = 0
 
     def is_exceeded(self, request_bytes: int, read_tokens: int) -> bool:
@@ -97,17 +99,18 @@ class ContextWindow:
         Dropped messages can only be inferred, so a request that nearly fits may count as cut.
         """
         self._read_tokens = read_tokens
+        added_bytes = request_bytes - self._fitting_bytes
+        is_short = read_tokens < self._fitting_tokens + added_bytes / _MAX_BYTES_PER_TOKEN
         if not self.size:
-            return read_tokens < request_bytes // (2 * _MAX_BYTES_PER_TOKEN)
-        added_tokens = (request_bytes - self._fitting_bytes) // _TYPICAL_BYTES_PER_TOKEN
-        expected_tokens = self._fitting_tokens + added_tokens if self._fitting_tokens else 0
-        least_tokens = request_bytes // _MAX_BYTES_PER_TOKEN
-        if max(read_tokens + 1, expected_tokens, least_tokens) >= self.size:
+            return is_short and read_tokens % _WINDOW_STEP_TOKENS == 0
+        could_overflow = self._fitting_tokens + added_bytes / _MIN_BYTES_PER_TOKEN > self.size
+        limit = self.size * _NEARLY_FULL if self._fitting_tokens else self.size - 1
+        if read_tokens >= limit or (is_short and could_overflow):
             return True
         self._fitting_bytes, self._fitting_tokens = request_bytes, read_tokens
         return False
 
-    def explain(self) -> str:
+    def describe_problem(self) -> str:
         """Return the problem and its fix, after `is_exceeded` has returned True."""
         size = self.size or self._read_tokens
         return (

@@ -1,52 +1,51 @@
-"""Recognize a tool call that a model has written as text, so that it is not sent as an answer.
+"""Recognize a tool call amid a model's text, so that it is not sent as an answer (PROMPT-5).
 
-Such a call is never run: the model may only be quoting an untrusted text.
+Such a call is not run, because the model may only be quoting an untrusted text. An answer may well
+discuss code, so a call needs a template's exact token, or a real tool with one of its parameters.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
-# The markers of the common chat templates.
-_MARKUP = (
-    r"<\W{0,2}(?:tool[_ \u2581]?(?:calls?|use|code)|function[_ ]?calls?|python_tag)"
-    r"|<tools>|<function[= ]|<(?:\w+:)?invoke\b|\[TOOL_(?:CALLS|REQUEST)\]|```tool_(?:call|code)"
-    r"|<\|channel\|>commentary"
+# The tokens of the common chat templates.
+_TOKEN = re.compile(
+    r"</?tool_(?:call|use)>|<function(?:=\w|_calls?>)|<(?:\w+:)?invoke name=|^<tools>\s*+\{"
+    r"|\[TOOL_(?:CALLS|REQUEST)\]|<[|\uff5c](?:tool[_\u2581]call|python_tag|channel\|>commentary)",
+    re.MULTILINE,
 )
-_JSON_CALL = (
-    r"""\[?\s*\{\s*"name"\s*:\s*"\w+"\s*,\s*"(?:arguments|parameters)"\s*:\s*\{.*\}\s*\]?\Z"""
+_CODE = re.compile(r"```(?!tool_).*?```|`[^`\n]++`", re.DOTALL)
+# The definition of a tool has the same keys, but a schema as its parameters.
+_JSON_CALL = re.compile(
+    r'\{\s*+"name"\s*+:\s*+"\w++"\s*+,\s*+"(?:arguments"|parameters"(?!\s*+:\s*+\{\s*+"(?:type|prop)))'
 )
-_CALL_ALONE = re.compile(rf"\s*(?:{_MARKUP}|{_JSON_CALL})", re.DOTALL | re.IGNORECASE)
-_ANY_MARKUP = re.compile(_MARKUP, re.IGNORECASE)
-_NAMED_FORMS = (
-    # In JSON or YAML. A text about a person named "shell" has no arguments.
-    r"""\b(?:name|tool|tool_name|function|action)["']?\s*:\s*["']?(?:\w+\.)?(NAME)\b["']?"""
-    r"""(?=\s*\}|.{0,200}?\b(?:arguments|parameters|args|(?:action[ _]|tool_)?input)["']?\s*:)""",
-    r"""\b(?:arguments|parameters)["']\s*:\s*\{.{0,2000}?\}\s*,\s*["']name["']\s*:\s*["'](NAME)["']""",
-    r"""(?<![\w.])(?:functions\.)?(NAME)\(\s*(?:\w+\s*[=:]|["'{])""",  # As a function.
-    r"""(?:^|[{<`])["'`]?(NAME)\b["'`]?\s*[:>]?\s*(?:\{\s*"|<\w+>|\w+=)""",  # A name, then a body.
+_KEY = r"""\s*+["']?(?P<key>\w++)["']?"""
+_NAMED_CALLS = (
+    # In JSON or YAML, with the name before or after the arguments.
+    r"""(?i:\b(?:name|tool|tool_name|function|action))["']?\s*+:\s*+["']?(?P<name>\w++)["']?"""
+    r"""[\s,]*+["']?(?i:arguments|parameters|args|(?:action[ _]|tool_)?input)["']?\s*+:""",
+    r"""\}\s*+,\s*+["']name["']\s*+:\s*+["'](?P<name>\w++)["']\s*+\}""",
+    # As a function, a command or an XML tag.
+    rf"""(?<![\w.])(?<!def )(?:functions\.)?(?P<name>\w++)[( ]{_KEY}\s*+=""",
+    rf"""\b(?P<name>\w++)["'`]?[ :(>]*+\s*+[{{<]{_KEY}\s*+[:>]""",
+    r"""(?m)^(?P<name>\w++)\((?:["'].*["'])?\)$""",
 )
-_NAMED_CALLS = [
-    re.compile(form.replace("NAME", r"\w+"), re.DOTALL | re.IGNORECASE | re.MULTILINE)
-    for form in _NAMED_FORMS
-]
+_NAMED_PATTERNS = tuple(map(re.compile, _NAMED_CALLS))
 
 
-def is_call_alone(text: str) -> bool:
-    """Return whether a text starts with the markup of a tool call, or is one call in JSON."""
-    return bool(_CALL_ALONE.match(text))
-
-
-def find_unparsed_call(text: str, tool_names: Collection[str]) -> str | None:
+def find_unparsed_call(text: str, tools: Mapping[str, Collection[str]]) -> str | None:
     """Return the tool that a text tries to call, "" if that is unknown, or None if it has no call.
 
     Args:
         text: A model's reply, in which its server has found no call.
-        tool_names: The tools that exist.
+        tools: The names of each tool's parameters, by its name, as far as they are known.
     """
-    for pattern in _NAMED_CALLS:
+    for pattern in _NAMED_PATTERNS:
         for match in pattern.finditer(text):
-            if match[1] in tool_names:
-                return match[1]
-    return "" if is_call_alone(text) or _ANY_MARKUP.search(text) else None
+            name, key = match["name"], match.groupdict().get("key")
+            if name in tools and (key is None or key in tools[name]):
+                return name
+    prose = _CODE.sub("", text).strip() or text
+    has_call = _TOKEN.search(prose) or _JSON_CALL.search(prose) or "```tool_" in prose
+    return "" if has_call else None

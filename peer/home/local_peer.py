@@ -86,7 +86,7 @@ class LocalPeer:
         cached_blobs: The attachment store, once `blobs` has opened it.
         handlers: The simulator's item handlers by kind. None selects the built-in ones, which are
             imported on first use.
-        open_peers: By their directories, other peers of its home that a chat keeps open to read.
+        open_peers: The agents that a chat keeps open for reading, by their directories.
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
@@ -98,8 +98,7 @@ class LocalPeer:
         should_continue: Called between two items. The tick stops early once it returns False.
         call_with_timeout: Wraps the first shared-folder access of a command that would rather queue
             a message than hang.
-        start_warm: In a daemon, runs an agent's command in a directory without imports, given the
-            module of its spare process or "", and returns whether that has worked.
+        start_warm: `WarmStarter.start` if a daemon has opened this agent, or else None.
         set_stall_hint: Sets the advice that is printed if the watchdog ends the process.
     """
 

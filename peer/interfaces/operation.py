@@ -114,7 +114,7 @@ class Tool(NamedTuple):
         parameters: The names of the parameters that it has, separated by spaces, instead of all.
             A positional one among them is required if its default is None.
         defaults: Other defaults, which also apply to the parameters that it lacks.
-        needs_others: Whether an agent that has only its owner is not offered it.
+        needs_others: Whether it is offered only if the agent has teammates or their items.
     """
 
     servers: Sequence[ServerKind]

@@ -35,7 +35,6 @@ _MODULES = (
     "peer.agents.live.steering",
     "peer.agents.live.steps",
     "peer.engines.api.__main__",
-    "peer.interfaces.mcp.main",
     "peer.agents.replication.send",
     "peer.engines.interface.accounts",
     "peer.engines.sandbox.endpoints",
@@ -108,10 +107,10 @@ def main() -> None:
         os.write(confirmation, b"\n")
         os.close(confirmation)
     os.write(sys.stdout.fileno(), b"\n")
-    with open(os.devnull, "r+b") as nothing:
+    with open(os.devnull, "r+b") as null_device:
         for stream in (sys.stdin, sys.stdout):
-            os.dup2(nothing.fileno(), stream.fileno())
-    run.adopt()
+            os.dup2(null_device.fileno(), stream.fileno())
+    run.configure_process()
     if spare_module and may_fork:
         with suppress(OSError):  # The engine then starts as without the service.
             process_trees.keep_spare(

@@ -31,7 +31,7 @@ class ModuleRun(NamedTuple):
 
     Attributes:
         command: The whole command, in which the module's arguments follow its name.
-        module: That name.
+        module: The module's name.
         directory: The working directory.
         environment: All environment variables.
     """
@@ -41,7 +41,7 @@ class ModuleRun(NamedTuple):
     directory: str
     environment: Mapping[str, str]
 
-    def adopt(self) -> None:
+    def configure_process(self) -> None:
         """Give this process the command line, the directory and the environment."""
         os.chdir(self.directory)
         os.environ.clear()
@@ -93,7 +93,7 @@ class SpareProcess:
 
         Args:
             command: The start of the commands that it can run.
-            module: The module in that.
+            module: The name of the module that they run.
 
         Raises:
             OSError: No process can be created.
@@ -166,5 +166,5 @@ def _run_requested_module(control: socket.socket) -> NoReturn:
         os.dup2(descriptor, number)
         os.close(descriptor)
     run = ModuleRun(*json.loads(request))
-    run.adopt()
+    run.configure_process()
     run.run()

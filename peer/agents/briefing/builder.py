@@ -377,8 +377,10 @@ def list_journal(
 
 
 def _describe_call(peer: LocalPeer, call: StoredCall) -> Row:
-    mail_id = find_sent_mail(peer, call)
-    return {"outcome": call.outcome} | ({"mail": mail_id} if mail_id else {})
+    fields: Row = {"outcome": call.outcome, "call": call.id}
+    if mail_id := find_sent_mail(peer, call):
+        fields |= {"mail": mail_id, "files": [name for _, name in call.call.list_uploads()]}
+    return fields
 
 
 def _list_request_turns(peer: LocalPeer, turn: TurnRecord) -> list[TurnRecord]:

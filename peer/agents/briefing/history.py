@@ -23,10 +23,10 @@ from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
 
-_SENT_MAIL_CHARS = 200  # Of a call whose mail is too old for the history of its thread.
+_SENT_MAIL_CHARS = 200  # A mail that is too old for the history of its thread is cut to this.
 
 
-def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
+def format_running_turn(peer: LocalPeer, turn: TurnRecord) -> str:
     """Return the actions of a running turn as a section for a runner that takes it over, or ""."""
     rows, omitted = list_journal(peer, turn, before_id=turn.id + 1)
     lines = [line for row in rows if row.id == turn.id for line in _format_actions(row)]
@@ -80,16 +80,14 @@ def format_journal_turns(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[st
 
 
 def _has_own_summary(summary: str, texts: Iterable[str]) -> bool:
-    """Return whether a turn's summary is more than one of its messages. Either may be cut."""
-    start = summary.removesuffix("…")
-    starts = [text.removesuffix("…") for text in texts if text.endswith("…")]
-    is_repeated = any(text.startswith(start) for text in texts) or start.startswith((*starts,))
+    """Return whether a turn's summary is more than one of its messages."""
+    is_repeated = any(text.startswith(summary.removesuffix("…")) for text in texts)
     return not (is_silent(summary) or is_repeated)
 
 
 def _quote_once(heading: str, id: str | None, text: str, quoted_ids: Container[str]) -> list[str]:
     if id and id in quoted_ids:
-        return [f"{heading}, which is quoted with its conversation"]
+        return [f"{heading}, which is quoted in another section"]
     return [f"{heading}:", quote_untrusted(text)]
 
 
@@ -99,9 +97,10 @@ def _format_actions(turn: JournalTurn, quoted_ids: Container[str] = ()) -> Itera
             text = one_line(action.text, _SENT_MAIL_CHARS)
             heading = f"- {format_action(action)}, sent mail {action.mail}"
             yield from _quote_once(heading, action.mail, text, quoted_ids)
+            yield from (quote_untrusted(f"With the file {name}") for name in action.files)
             continue
         yield from _quote_once(f"- {format_action(action)}", action.id, action.text, quoted_ids)
-        if action.id is None and action.result:
+        if action.id is None and action.result and (action.call or "") not in quoted_ids:
             yield quote_untrusted(f"Result: {action.result}")
         for reply in action.replies:
             heading = f"  Reply {reply.id[:8]} from {reply.sender}"
@@ -135,16 +134,22 @@ def format_recent_turns(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str
 def format_recent_turn(peer: LocalPeer, row: RecentTurn, quoted_ids: Container[str] = ()) -> str:
     """Return a recent turn without the messages in `quoted_ids`, or "" if nothing else is left."""
     summary = row.summary or "(no summary)"
-    is_sent = row.sent and not _has_own_summary(summary, [sent.text for sent in row.sent])
+    # The summary of an answer is a longer part of it than the text of the sent item.
+    answer = next(
+        (sent for sent in row.sent if summary.startswith(sent.text.removesuffix("…"))), None
+    )
+    if answer is not None and answer.text != summary and not answer.text.endswith("…"):
+        answer = None
     lines = [
         f"Message {entry.id[:8]} from {entry.sender}: {entry.text}"
         for entry in row.received
         if entry.id not in quoted_ids
     ]
-    lines += [] if is_sent else [summary]
+    lines += [] if answer or (row.sent and is_silent(summary)) else [summary]
     for sent in row.sent:
         if sent.id not in quoted_ids:
-            lines.append(f"Sent {sent.kind} {sent.id[:8]} to {sent.to}: {sent.text}")
+            text = summary if sent is answer else sent.text
+            lines.append(f"Sent {sent.kind} {sent.id[:8]} to {sent.to}: {text}")
         lines += [
             f"  Reply {reply.id[:8]} from {reply.sender}: {reply.text}"
             for reply in sent.replies

@@ -35,9 +35,9 @@ def list_mail_history(
     subjects = {cause.subject for cause in given}
     mails = [mail for mail in list_history(agent, request_id) if mail.run not in subjects]
     rows = [_quote_mail(agent, mail, _MAIL_CHARS) for mail in mails]
-    if _measure(rows) > MAX_HISTORY_CHARS:
+    if _count_chars(rows) > MAX_HISTORY_CHARS:
         rows[0] = _quote_mail(agent, mails[0], _FIRST_MAIL_CHARS)
-    while _measure(rows) > MAX_HISTORY_CHARS and len(rows) > 2:
+    while _count_chars(rows) > MAX_HISTORY_CHARS and len(rows) > 2:
         del rows[1]
     return rows, len(mails) - len(rows)
 
@@ -58,5 +58,5 @@ def _quote_mail(agent: LocalPeer, mail: StoredMail, max_chars: int) -> QuotedMes
     )
 
 
-def _measure(rows: Sequence[QuotedMessage]) -> int:
+def _count_chars(rows: Sequence[QuotedMessage]) -> int:
     return sum(len(row.text) + _HEADING_CHARS for row in rows)

@@ -51,10 +51,9 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
         if memory and not memory.id.startswith(f"{SKILLS_FOLDER}/")
         if not memory.id.rpartition("/")[2].startswith(_INSTRUCTION_NAMES)
     )
-    journal_ids = {str(turn.id) for turn in briefing.journal}
-    # The journal has its own summaries and actions, although not in the same words.
-    new = (memory for memory in candidates if memory.id not in journal_ids)
-    best = list(islice(new, _MAX_CANDIDATES))
+    # A complete journal has the summaries and the actions of its turns, in other words.
+    shown_ids = {str(turn.id) for turn in briefing.journal if "journal" not in briefing.omitted}
+    best = list(islice((each for each in candidates if each.id not in shown_ids), _MAX_CANDIDATES))
     texts = list(_iter_shown_texts(briefing))
     config = load_agent_config(agent.home)
     if config.engines and any(".md" in memory.id for memory in best):

@@ -391,7 +391,7 @@ class TurnBriefing(JsonModel):
         proposals: The proposed changes that are unfinished, or were decided recently.
         open_alerts: The warnings and critical alerts that it has raised and not resolved.
         held_calls: The agent's calls that wait for approval, those of this request first.
-        mail_history: The latest other mails in the threads of its request, oldest first.
+        mail_history: The first and the latest other mails in the threads of its request.
         goals: The signed goals.
         values: The signed values.
         team: The trusted peers, the agents first.

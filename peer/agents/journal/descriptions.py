@@ -42,7 +42,9 @@ class JournalAction(TypedRow):
         to: Only for an item: its recipient's name, `all`, or "" if it is erased.
         replies: Only for a question in a briefing: the replies that have been read.
         outcome: Only for a changing call: `done`, `refused`, `unknown`, `held` or `denied`.
-        mail: Only in a briefing, for a call that has sent a mail: the id of that mail.
+        call: Only in a briefing, for a changing call: its id.
+        mail: Only for such a call that has sent a mail: the id of that mail.
+        files: The files that this mail had.
         decision: Only in the log, for a call that a person has decided: "approved by NAME", or
             "denied by NAME".
     """
@@ -56,7 +58,9 @@ class JournalAction(TypedRow):
     to: str | None = None
     replies: Sequence[QuotedMessage] = ()
     outcome: str | None = None
+    call: str | None = None
     mail: str | None = None
+    files: Sequence[str] = ()
     decision: str | None = None
 
 

@@ -1,7 +1,7 @@
 """Keep an engine from changing the files in its directory that give orders or run by themselves.
 
 A sandbox protects a path by mounting it read-only, which needs a file or a directory there. A
-missing one therefore gets an empty placeholder for the duration of the turn. A symbolic link cannot
+missing one therefore gets an empty placeholder until the turn ends. A symbolic link cannot
 be mounted, so its target is protected, and the link is put back if it was replaced. The files that
 would run from any other path are set aside afterwards; see `peer.agents.snapshots.self_running`.
 
@@ -70,6 +70,11 @@ def protect_directory(
     programs = ((path, True) for path in _list_program_folders(directory, search_path))
     names = (*_list_standard_names(), *programs, *((source, False) for source in sources))
     return _protect_names(folder, directory, names)
+
+
+def check_search_path(directory: str, search_path: Iterable[str]) -> None:
+    """Raise the `UsageError` of `protect_directory`, without protecting anything."""
+    list(_list_program_folders(directory, search_path))
 
 
 def protect_write_folder(

@@ -13,4 +13,5 @@ per session.
 - `streams`: replies that arrive in pieces.
 - `tools` and `guarded_tools`: the file and shell tools, with and without a sandbox.
 - `tool_server`: the other tools, which the task or the turn serves.
+- `tool_selection`: the tools that a turn is offered at first, and loading the others.
 """

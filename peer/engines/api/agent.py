@@ -92,6 +92,8 @@ class ApiAgent:
         self._setup = setup
         self._log = setup.log
         self._tools = {tool.name: tool for tool in setup.tools}
+        self._parameters = {tool.name: [*tool.schema.get("properties", ())] for tool in setup.tools}
+        self._parameters[LOADER] = ["names"]
         self._initial_micro_usd = setup.log.micro_usd
         self._unpriced_tokens = self._reported_unpriced_tokens = 0
         price = setup.prices.find_owner_price(setup.client.model)
@@ -154,7 +156,7 @@ class ApiAgent:
         return f"{NO_ACTION_REMARK}\n{text}"  # A preview shows only the first lines.
 
     def _request_usable_reply(self) -> Message:
-        """Return a complete reply, asking again after one that is truncated or empty.
+        """Return a complete reply, asking again if it is truncated, empty or a call as text.
 
         A model may take the text beside its calls for its answer, and then end with an empty reply.
         It is asked once more, and after another empty reply that text is the answer.
@@ -165,7 +167,9 @@ class ApiAgent:
         for _ in range(_MAX_UNUSABLE_REPLIES):
             self._check_budget()
             messages = [*self._log.messages, *reminder]
-            reply = setup.client.request_reply(messages, self._select_tools(messages), self._tools)
+            reply = setup.client.request_reply(
+                messages, self._select_tools(messages), self._parameters
+            )
             self._add_usage(reply)
             message = reply.message
             text = "" if reply.is_truncated else message.text
@@ -205,7 +209,7 @@ class ApiAgent:
         """Return a correction if a turn's answer would have a tool call in it, or else None."""
         if self._setup.client.is_task or reply.message.calls or reply.is_truncated:
             return None
-        name = find_unparsed_call(reply.message.text, [*self._tools, LOADER])
+        name = find_unparsed_call(reply.message.text, self._parameters)
         return name if name is None else _UNPARSED.format(tool=f"`{name}`" if name else "the tool")
 
     def _collect_unsent_text(self) -> str:
@@ -215,7 +219,8 @@ class ApiAgent:
             if reply.role == "assistant" and (reply.text or not reply.calls):
                 is_unsent = reply.calls and not _RESERVED_TEXT.fullmatch(reply.text)
                 texts = [*texts, reply.text] if is_unsent else []
-        return "\n\n".join(dict.fromkeys(texts))
+        answers = (text for text in texts if find_unparsed_call(text, self._parameters) is None)
+        return "\n\n".join(dict.fromkeys(answers))
 
     def _add_usage(self, reply: ModelReply) -> None:
         tokens, micro_usd = reply.input_tokens + reply.output_tokens, self._compute_cost(reply)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from urllib.parse import urlsplit
@@ -139,14 +139,14 @@ class ModelClient:
         self._window = ollama.ContextWindow()
 
     def request_reply(
-        self, messages: Sequence[Message], tools: Sequence[Tool], other_names: Iterable[str] = ()
+        self, messages: Sequence[Message], tools: Sequence[Tool], tool_names: Collection[str] = ()
     ) -> ModelReply:
         """Return the model's next reply, without reasoning and with all of its tool calls.
 
         Args:
             messages: The conversation. It is trimmed if it exceeds the model's context.
             tools: The tools that the model is offered.
-            other_names: Further tools that it may call.
+            tool_names: All tools that it may call, if those are more.
 
         Raises:
             ModelError: The server cannot be reached, it rejects the request for good, or its
@@ -165,9 +165,10 @@ class ModelClient:
                 if part.get("error")
             ]
             if response.status < 300 and not details:
-                names = [*(tool.name for tool in tools), *other_names]
-                reply = self._parse_reply(request, body, names)
-                if self._has_read_whole_prompt(request, body, reply, messages):
+                reply = self._parse_reply(
+                    request, body, tool_names or [tool.name for tool in tools]
+                )
+                if self._check_context_window(request, body, reply, messages):
                     return reply
                 continue
             status = response.status if response.status >= 300 else get_field(details[0], "code")
@@ -183,10 +184,10 @@ class ModelClient:
             if status == HTTPStatus.SERVICE_UNAVAILABLE:
                 self._inspect_server()  # While llama.cpp loads its model, it refuses lookups too.
 
-    def _has_read_whole_prompt(
+    def _check_context_window(
         self, request: Json, response: Json, reply: ModelReply, messages: Sequence[Message]
     ) -> bool:
-        """Return False after shortening a request that Ollama has cut, or raise `ModelError`."""
+        """Return whether a reply is usable. If Ollama has cut its prompt, shorten that or raise."""
         if response.get("system_fingerprint") != ollama.FINGERPRINT:
             return True
         if not self._window.size:
@@ -198,7 +199,7 @@ class ModelClient:
         self.on_discard(reply)
         if self.reduce_context(messages) or self._drop_images(messages):
             return False
-        raise ModelError(self._window.explain())
+        raise ModelError(self._window.describe_problem())
 
     def _inspect_server(self) -> None:
         self._has_inspected_server = True
@@ -289,7 +290,9 @@ class ModelClient:
         except HttpRequestError as error:
             raise ModelError(str(error)) from error
 
-    def _parse_reply(self, request: Json, response: Json, tool_names: Sequence[str]) -> ModelReply:
+    def _parse_reply(
+        self, request: Json, response: Json, tool_names: Collection[str]
+    ) -> ModelReply:
         try:
             reply = self._format.parse_reply(response)
         except FORMAT_ERRORS:

@@ -1,4 +1,4 @@
-"""Offer a turn's model its common tools, and load each of the others on demand (TOOL-LOAD).
+"""Offer a turn's model its common tools, and load each of the others on demand (PROMPT-4).
 
 Every request pays for each offered tool, and a small model chooses badly among many. A tool is
 loaded once the conversation has called it, or has its name in backticks. So `load_tools` only has
@@ -19,6 +19,14 @@ _COMMON_TOOLS = (
     *("shell", "read_file", "write_file", "edit_file", "read_page"),
     *("call_api", "send_message", "add_routine", "recall"),
 )
+# These names alone do not say when the tool is needed.
+_HINTS = {
+    "reply": "to attach files",
+    "read_message": "if one is cut",
+    "requests": "to list or cancel work",
+    "finish": "to follow up later",
+    "propose": "for a vote",
+}
 _MENTION = re.compile(r"`(\w+)`")
 
 
@@ -62,4 +70,5 @@ def _list_mentions(messages: Sequence[Message]) -> Iterator[str]:
 
 def _define_loader(names: Iterable[str]) -> Tool:
     schema = {"type": "object", "properties": {"names": {"type": "string"}}, "required": ["names"]}
-    return Tool(LOADER, f"Load more tools: {', '.join(names)}.", schema)
+    listing = ", ".join(f"{name} ({_HINTS[name]})" if name in _HINTS else name for name in names)
+    return Tool(LOADER, f"Load more tools: {listing}.", schema)

@@ -1,4 +1,4 @@
-"""Wake the processes of a machine that wait for its peer or its agents to have news (WAKE-LOCAL).
+"""Wake the processes of a machine that wait for its peer or its agents to have news (RUN-151).
 
 The service, `peer chat` and `peer send --wait` listen. Each has a UDP port on the loopback
 interface, which works alike on every system, and holds a locked file with that port in its name.
@@ -14,18 +14,20 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
+from peer.home.clock import SystemClock
 from peer.home.storage.paths import make_private_folder
 from soma_protocol.errors import HomeError
 
 _FOLDER = "listeners"  # In the host's directory. Each file is named `PID.PORT`.
 _MAX_DATAGRAM_BYTES = 1 << 16  # Windows would refuse one that does not fit.
+_STALE_MS = 60_000
 _ADDRESS = "127.0.0.1"
 
 
 def wake_listeners(folder: str | None) -> None:
     """Wake all other processes that listen to a peer, given its directory or None."""
     with suppress(HomeError, OSError):
-        ports = list(_list_ports(_locate(folder))) if folder else []
+        ports = list(_list_ports(_locate_listeners(folder))) if folder else []
         for port in ports:
             import socket  # Most commands find no listener.
 
@@ -44,11 +46,11 @@ def listen_for_wakeups(folder: str | None, on_wakeup: Callable[[], object]) -> I
     with ExitStack() as stack:
         if folder is not None:
             with suppress(HomeError, OSError):  # A sandbox may have no writable home.
-                _start_listener(_locate(folder), on_wakeup, stack)
+                _start_listener(_locate_listeners(folder), on_wakeup, stack)
         yield
 
 
-def _locate(folder: str) -> str:
+def _locate_listeners(folder: str) -> str:
     return os.path.join(find_host_folder(folder) or folder, _FOLDER)
 
 
@@ -67,9 +69,8 @@ def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: Exit
     receiver = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
     receiver.bind((_ADDRESS, 0))
     name = f"{os.getpid()}.{receiver.getsockname()[1]}"
-    stack.callback(_delete_unheld_files, directory)
+    stack.callback(_delete_unheld_files, directory, name)
     stack.enter_context(lock.hold_lock(directory, name))
-    _delete_unheld_files(directory)  # Those of killed processes.
     closed = Event()
 
     def receive() -> None:
@@ -91,8 +92,11 @@ def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: Exit
     stack.callback(stop)
 
 
-def _delete_unheld_files(directory: str) -> None:
+def _delete_unheld_files(directory: str, own_name: str) -> None:
+    """Delete this listener's file, and those of killed ones. A new file may not be locked yet."""
     with suppress(HomeError, OSError):
         for name in os.listdir(directory):
-            if not lock.is_held(directory, name):
-                os.unlink(os.path.join(directory, name))
+            path = os.path.join(directory, name)
+            age_ms = SystemClock().wall_ms() - os.stat(path).st_mtime_ns // 1_000_000
+            if name == own_name or (age_ms > _STALE_MS and not lock.is_held(directory, name)):
+                os.unlink(path)

@@ -40,7 +40,7 @@ from soma_protocol.relay import LOCAL_TOPIC
 PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
 _TEAM_ADVICE = (
-    "The recipient sees only these and the text. to: a name, a squad, or `all` for the best expert."
+    "The recipient sees only this message. to: a name, a squad, or `all` for the best expert."
     " The kind offer is a question that the first of a squad or all may claim. after: the id of"
     " your question that must be done first."
 )
@@ -134,7 +134,7 @@ def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
 
 
 def read_document(peer: Peer, path: str, part: int = 1) -> Iterator[str]:
-    """Read a PDF file or a spreadsheet. It can be xlsx, xls or ods. part: of a long one."""
+    """Read a PDF file or a spreadsheet (xlsx, xls, ods). part: which part of a long one."""
     return _quote_part(open_turn(peer).read_document(path), part)
 
 
@@ -230,12 +230,13 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
     readers = name_readers(local, is_exported=is_exported)
     readers += ", unless you set team_only" if is_exported else ""
     reach = "searches distant clusters' knowledge, and " if is_searched_above(local) else ""
-    advice, unused = [], [] if is_exported else ["team_only"]
+    advice = []
     if has_others:
         advice += [_TEAM_ADVICE, f"A question to `all` {reach}is for {readers}."]
     if has_goals:
         advice.append("goal: the id of the goal it serves.")
-    unused += ["after"] * (not has_others) + ["goal"] * (not has_goals)
+    is_usable = {"team_only": is_exported, "after": has_others, "goal": has_goals}
+    unused = [name for name in is_usable if not is_usable[name]]
     # The owner too can publish an insight to rate, or a proposal to vote on.
     is_alone = not (has_others or local.home.received.get_feed_positions())
     return [

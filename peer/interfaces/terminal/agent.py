@@ -82,8 +82,8 @@ class AgentConversation(Conversation):
         self._watch = watch
         self._has_editor = has_editor
         self._is_first_poll = True
-        self._version: object = None  # At which the agent's state was read.
-        self._stamp: object = None  # At which the mail was read.
+        self._state_stamp: object = None
+        self._mail_stamp: object = None
         self._hint = ""
         self._entries: list[Entry] = []  # They outlast a poll that fails halfway.
         self._listed_ids: set[str] = set()
@@ -114,23 +114,33 @@ class AgentConversation(Conversation):
             self._steered_ids |= steered
             if not self._is_first_poll:
                 self._notify(f"the running turn has taken {format_count(len(steered), 'message')}")
-        now_ms = self.host.clock.monotonic_ms()
-        # This process's own decisions change the stamp through `request_update`.
-        stamp = (self.host.home.db.get_change_stamp("key_value"), live.turn)
-        version = (stamp, self._watch.get_data_version())
-        is_idle = live.turn is None and not self._is_answer_awaited()
-        interval_ms = _IDLE_RELOAD_INTERVAL_MS if is_idle else _RELOAD_INTERVAL_MS
-        interval_ms = interval_ms if version == self._version else _MIN_RELOAD_INTERVAL_MS
-        if not self._has_editor or self._version is None or now_ms - self._loaded_ms >= interval_ms:
-            self._load_agent()
-            self._stamp, self._version, self._loaded_ms = None, version, now_ms
-        if stamp != self._stamp:
-            self._reload(live.turn)
-            self._stamp = stamp
+        self._reload_if_due(live.turn)
         entries, self._entries = self._entries, []
         output = [text for turn, text in self._output if turn == live.turn]
         output += textwrap.wrap(live.draft, _DRAFT_COLUMNS)[-_OUTPUT_LINES:]
         return Update(entries, self._status._replace(output=output), self._approvals)
+
+    def _reload_if_due(self, turn: int | None) -> None:
+        now_ms = self.host.clock.monotonic_ms()
+        # This process's own decisions change the stamp through `request_update`.
+        stamp = (self.host.home.db.get_change_stamp("key_value"), turn)
+        version = (stamp, self._watch.get_data_version())
+        if not self._has_editor or self._state_stamp is None:
+            interval_ms = 0
+        elif version != self._state_stamp:
+            interval_ms = _MIN_RELOAD_INTERVAL_MS
+        elif turn is not None or self._is_answer_awaited():
+            interval_ms = _RELOAD_INTERVAL_MS
+        else:
+            interval_ms = _IDLE_RELOAD_INTERVAL_MS
+        if now_ms - self._loaded_ms >= interval_ms:
+            self._load_agent()
+            self._mail_stamp, self._state_stamp, self._loaded_ms = None, version, now_ms
+            if interval_ms == _IDLE_RELOAD_INTERVAL_MS or not self._has_editor:
+                self._messages = []  # A delayed message may belong before the latest ones.
+        if stamp != self._mail_stamp:
+            self._reload(turn)
+            self._mail_stamp = stamp
 
     def _is_answer_awaited(self) -> bool:
         """Return whether the last message is this chat's, and nothing keeps the agent from it."""
@@ -173,9 +183,8 @@ class AgentConversation(Conversation):
             latest = conversation.list_conversation(self.host, self._name, _RELOADED_MESSAGES)
             ids = {message.id for message in latest}
             if latest and latest[0].id in self._listed_ids:
-                return [*(each for each in self._messages if each.id not in ids), *latest][
-                    -MAX_MESSAGES:
-                ]
+                earlier = [message for message in self._messages if message.id not in ids]
+                return [*earlier, *latest][-MAX_MESSAGES:]
         return conversation.list_conversation(self.host, self._name, MAX_MESSAGES)
 
     def _fetch_state(self) -> None:
@@ -294,7 +303,7 @@ class AgentConversation(Conversation):
             reply_to=question,
             may_answer=bool(question),
         )
-        self._stamp, self._loaded_ms = None, self.host.clock.monotonic_ms()
+        self._mail_stamp, self._loaded_ms = None, self.host.clock.monotonic_ms()
         if sent.state == "held":
             raise HumanNeededError(sending.describe_delivery(sent))
         self._sent_id = sent.ids[0]
@@ -311,7 +320,7 @@ class AgentConversation(Conversation):
 
     def cancel(self) -> str:
         """Cancel the agent's turn, and return whether its machine has confirmed that."""
-        self._version = None
+        self._state_stamp = None
         [outcome] = conversation.control_agents(self.host, "cancel", [self._name])
         if outcome.is_applied:
             self._failed_turn_ids.add(self._open_turn)  # Its end needs no further report.

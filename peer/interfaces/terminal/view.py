@@ -50,6 +50,7 @@ __all__ = ["Conversation", "Entry", "Status", "Update", "run_view"]
 POLL_INTERVAL_MS = 200  # While work is running, and briefly after an input or a wakeup.
 IDLE_POLL_INTERVAL_MS = 1_000
 SYNC_INTERVAL_MS = 1_000
+PIPE_POLL_INTERVAL_S = 0.5
 REPLY_TIMEOUT_MS = 600_000  # Without a terminal, the longest wait for any new entry.
 ABSENCE_MS = 300_000  # After so long without a key, a printed message may not have been read.
 CODE_DIGITS = 4
@@ -248,7 +249,7 @@ class _PipeView:
                     f"nothing has arrived for {REPLY_TIMEOUT_MS // 60_000} minutes",
                     "nothing was cancelled, so run this command later without input",
                 )
-            self._news.wait(SYNC_INTERVAL_MS / 2_000)
+            self._news.wait(PIPE_POLL_INTERVAL_S)
             self._news.clear()
 
     def _show_news(self) -> bool:

@@ -24,9 +24,8 @@ from peer.platform.process_trees import start_background_process
 from peer.service.daemon.upgrade import is_installation_replaced
 
 PREPARED_MODULE = "peer.interfaces.prepared"  # It loads the tools of a turn, in a higher layer.
-CONFIRMATION_TIMEOUT_S = (
-    6  # It includes the imports, and is half the time that a turn has to start.
-)
+# It includes the imports, and is half the time that a turn has to start.
+CONFIRMATION_TIMEOUT_S = 6
 _STARTUP_NAMES = ("HOME", "USERPROFILE", "APPDATA", "SYSTEMROOT", "PATH", "PEER_HOME", "LANG", "TZ")
 _STARTUP_PREFIXES = ("LC_", "LD_", "DYLD_", "OPENSSL_", "PYTHONUSERBASE")
 
@@ -35,7 +34,7 @@ class WarmStarter:
     """The prepared process of one host."""
 
     def __init__(self, host_folder: str) -> None:
-        """Start no process yet."""
+        """Create the starter for a host's directory, without starting a process."""
         self._folder = host_folder
         self._pipes: ProcessPipes | None = None
         self._process: subprocess.Popen[bytes] | None = None
@@ -80,21 +79,23 @@ class WarmStarter:
             for name, value in environment.items()
             if name in _STARTUP_NAMES or name.startswith(_STARTUP_PREFIXES)
         }
-        stamp = (variables, _stat_import_path())
-        if stamp == self._stamp and not is_installation_replaced():
+        stamp = (variables, _stat_startup_files(), is_installation_replaced())
+        if stamp == self._stamp:
             return
         self.close()
-        command = [*python_command(PREPARED_MODULE), self._folder, *[TITLE_PADDING] * CAN_FORK]
+        command = [*python_command(PREPARED_MODULE), self._folder]
+        command += [TITLE_PADDING] if CAN_FORK else []
         with suppress(OSError):
             process = start_background_process(command, self._folder, variables, has_pipes=True)
             reap_later(process)
             self._process, self._pipes, self._stamp = process, ProcessPipes(process), stamp
 
 
-def _stat_import_path() -> list[int]:
-    """Return the times at which the directories of the installed packages last changed."""
-    times_ns = []
-    for path in sys.path:
+def _stat_startup_files() -> list[tuple[int, int]]:
+    """Return the inodes and times of the directories of packages, and of the local time zone."""
+    stamps = []
+    for path in (*sys.path, "/etc/localtime"):
         with suppress(OSError):
-            times_ns.append(os.stat(path).st_mtime_ns)
-    return times_ns
+            status = os.stat(path)
+            stamps.append((status.st_ino, status.st_mtime_ns))
+    return stamps

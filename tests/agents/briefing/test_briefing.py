@@ -131,9 +131,20 @@ def test_last_turn_comes_with_the_question_that_it_answered(make_team) -> None:
         ("At nine\n\n**NO_REPLY**\n", "At nine"),
         ("NO_REPLY\nAt nine.\nHEARTBEAT_OK\nUntil five.", "At nine.\nUntil five."),
         ("HEARTBEAT_OK - At nine.", "At nine."),
-        ("At nine.\nUNKNOWN", "At nine."),
-        ("Status: UNKNOWN", "Status: UNKNOWN"),
-        ("NO_REPLY means silence.", "NO_REPLY means silence."),
+        ("NO_REPLY At nine NO_REPLY", "At nine"),
+        ("At nine. NO_REPLY NO_REPLY", "At nine."),
+        ("At nine. NO_REPLY Anything else?", "At nine. Anything else?"),
+        ("九点。NO_REPLY", "九点。"),
+        *(
+            (text, text)
+            for text in (
+                "Is it paid? UNKNOWN",
+                "Status: HEARTBEAT_OK",
+                "NO_REPLY means silence, so I write `NO_REPLY`.",
+                "NO_REPLY: 14 customers",
+                "The states:\n```\nNO_REPLY\n```",
+            )
+        ),
         ("NO_REPLY\nNO_REPLY", None),
     ],
 )
@@ -162,6 +173,20 @@ def test_conversation_is_quoted_once(make_team, monkeypatch: pytest.MonkeyPatch)
     marks = re.findall(r"(?:QUESTION|ANSWER)\d", prompts[-1])
     assert len(marks) == len(set(marks))
     assert {"QUESTION1", "ANSWER6", "QUESTION7", "ANSWER7", "QUESTION8"} <= set(marks)
+
+
+def test_later_request_sees_more_than_the_start_of_the_last_answer(make_team) -> None:
+    prompts: list[str] = []
+
+    def answer(turn: Turn) -> str:
+        prompts.append(turn.prompt)
+        return f"{'Welcome to the flat. ' * 10}The code is ZEBRA."
+
+    team = make_team(clerk=answer)
+    for text in ("Greet me.", "Again?"):
+        team.api().send("clerk", text, kind="question")
+        team.run(2)
+    assert prompts[-1].count("ZEBRA") == 1
 
 
 def test_reminder_takes_a_time_in_the_form_that_the_briefing_shows(make_team) -> None:

@@ -17,7 +17,8 @@ def test_listener_is_woken_by_another_process_and_leaves_no_file(
 ) -> None:
     woken = Event()
     (tmp_path / "listeners").mkdir()
-    (tmp_path / "listeners" / "1.9").touch()  # Of a killed process.
+    (tmp_path / "listeners" / "1.9").touch()
+    os.utime(tmp_path / "listeners" / "1.9", (0, 0))  # A killed process has left it.
     with listen_for_wakeups(str(tmp_path), woken.set):
         monkeypatch.setattr(os, "getpid", lambda: 0)
         wake_listeners(str(tmp_path))

@@ -23,6 +23,7 @@ from peer.agents.runner.engine import confinement
 from peer.agents.runner.engine.turn_run import BUDGET_SPENT, TurnPrompt, TurnRun
 from peer.agents.runner.protection import (
     Protection,
+    check_search_path,
     protect_directory,
     protect_write_folder,
     restore_directory,
@@ -61,6 +62,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
 
     Raises:
         OSError: The directory cannot be restored.
+        UsageError: It is on the user's PATH.
         HomeError: Another agent's database cannot be read, so its directory is unknown.
     """
     config = turn.config
@@ -88,6 +90,8 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             rules = "\n\n".join([*workspace.format_public_instructions(), _RESTRICTED_NOTICE])
             rules = SecretDetector(turn.peer, [directory]).mask(rules)
             return _EngineChain(turn, Protection, TurnPrompt(rules, turn.read_briefing())).run()
+        if not config.is_unconfined:  # Otherwise each repeat would pay for a model before it fails.
+            check_search_path(config.directory, user_path)
         protect = cache(partial(_protect_files, turn, workspace, user_path, stack))
         rules, request = split_briefing(turn.read_briefing())
         directory_rules = _describe_directory(turn) + _describe_folders(turn)
@@ -184,7 +188,7 @@ class _EngineChain:
     def __init__(
         self, turn: RunningTurn, protect: Callable[[], Protection], prompt: TurnPrompt
     ) -> None:
-        """`protect` is called before a sandbox opens, without which no file can be changed."""
+        """Prepare the attempts. `protect` is called only before a sandbox opens."""
         self.remarks: list[str] = []
         self._turn = turn
         self._protect = protect

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from peer.agents.briefing.history import format_journal
+from peer.agents.briefing.history import format_running_turn
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.runner import conversations
 from peer.agents.runner.context import RunningTurn
@@ -26,7 +26,7 @@ from peer.engines.selection.engines import get_engine, select_engine_variables
 from peer.engines.selection.ranking import is_model_name
 from peer.engines.settings import WORK
 from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
-from peer.engines.unparsed_calls import is_call_alone
+from peer.engines.unparsed_calls import find_unparsed_call
 from peer.home.caller import TURN_VARIABLE
 from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
@@ -190,7 +190,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         sections.append(self._prompt.request)
         entries = peer.home[JournalStore].list_entries(self._stored.journal_id)
         if any(entry.turn_id == self._stored.id and entry.kind != STEERING for entry in entries):
-            sections.append(format_journal(peer, self._stored))
+            sections.append(format_running_turn(peer, self._stored))
         return "\n\n".join([*sections, *self._turn.steering.accepted])
 
     def restate_request(self, *, is_restart: bool) -> str:
@@ -299,7 +299,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         # A model may take the text beside its last call for its answer, and then say nothing.
         answer = event.question or event.answer or self._last_message
-        if is_call_alone(answer) and not event.error:
+        if not event.error and find_unparsed_call(answer, {}) is not None:
             return replace(event, answer="", error=_UNPARSED_CALL)
         return replace(event, answer=answer)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.engines.api.tools import WORKSPACE_TOOLS, Tool
+from peer.engines.ollama import ContextWindow
 from tests.support.agents.model_replies import AgentRun, build_call, build_reply, respond_in_order
 from tests.support.servers.json_server import Json, Response
 
@@ -16,7 +17,7 @@ RARE_TOOLS = ("raise_alert", "withdraw_call")
 
 @pytest.fixture
 def agent(tmp_path: Path) -> AgentRun:
-    schema = {"type": "object", "properties": {}}
+    schema = {"properties": {name: {"type": "string"} for name in ("method", "path", "text")}}
     names = ("call_api", "mail__reply", *RARE_TOOLS)
     tools = [*WORKSPACE_TOOLS, *(Tool(name, "", schema) for name in names)]
     return AgentRun(tmp_path, {"model": "small"}, is_task=False, tools=tools)
@@ -60,11 +61,14 @@ def test_task_is_offered_all_of_its_tools(agent: AgentRun) -> None:
         '{"arguments": {"path": "/a"}, "name": "call_api"} Done.',
         '{"name": "look_up", "parameters": {"order": 7}}',
         '{"tool": "call_api", "args": {"path": "/a"}}',
+        'Sure.\n{"name": "look_up", "arguments": {"order": 7}}',
+        'shell("ls")',
+        'call_api {"path": "/a"}',
         "Let me see. <tool_call>\n{broken",
         "<function=call_api><parameter=path>/a</parameter></function>",
         '[TOOL_CALLS] [{"name": "look_up"',
         '<|python_tag|>{"name": "look_up"}',
-        'Calling call_api(connection="shop", path="/a") now.',
+        'Calling call_api(method="GET", path="/a") now.',
         'Use this:\n```\nraise_alert text="Fire"\n```',
         '<call_api method="GET" path="/a"/>',
         "Action: call_api\nAction Input: /a",
@@ -84,10 +88,38 @@ def test_call_in_text_is_neither_run_nor_the_answer(agent: AgentRun, text: str) 
         'The record is {"name": "kettle", "euros": 31}.',
         "Name: shell\nPrice: 4 euros",
         'Write print("hello") in Python.',
+        "```python\ndef read_file(path='a'):\n    raise_alert(level=5)\n```",
+        'It prints <function main at 0x7f3a>, and I ran shell("ls") with a Vec<ToolCall>.',
+        'The schema is {"name": "get_weather", "parameters": {"type": "object"}}.',
+        "Qwen wraps a call in `<tool_call>`.",
     ],
 )
 def test_text_about_a_tool_is_an_answer(agent: AgentRun, text: str) -> None:
     assert agent.run(respond_in_order(build_reply(text))).answer == text
+
+
+def test_text_beside_a_call_is_not_the_answer_if_it_has_another_call(agent: AgentRun) -> None:
+    """PROMPT-5."""
+    first = build_reply("Now. <tool_call>{broken", tool_calls=[build_call("shell", command="ls")])
+    assert agent.run(respond_in_order(first, build_reply(""), build_reply(""))).answer == ""
+
+
+@pytest.mark.parametrize(
+    ("requests", "is_cut"),
+    [
+        ([(6_500, 1_700), (12_000, 1_500)], True),  # The oldest message was dropped.
+        ([(30_000, 2_000)], True),
+        ([(6_500, 1_600), (14_100, 3_200)], False),
+        ([(17_000, 3_900)], False),
+    ],
+)
+def test_dropped_message_is_inferred_from_the_counts(
+    requests: list[tuple[int, int]], *, is_cut: bool
+) -> None:
+    """PROMPT-6."""
+    window = ContextWindow()
+    window.size = 4_096
+    assert [window.is_exceeded(*request) for request in requests][-1] == is_cut
 
 
 class Ollama:

@@ -15,7 +15,7 @@ WITHOUT_POLLS = """\
 from peer.__main__ import main
 from peer.bus.mail import replies
 from peer.interfaces.terminal import view
-replies.POLL_INTERVAL_S = view.SYNC_INTERVAL_MS = 10**7
+replies.POLL_INTERVAL_S = view.PIPE_POLL_INTERVAL_S = 3_600
 main()
 """
 
