@@ -154,7 +154,7 @@ def test_tenth_mail_of_a_thread_has_each_text_once(laptop: Account, tmp_path: Pa
         rule = '[{ call = "reply", per_day = 50 }]'
         add_mail_agent(laptop, definition, servers.imap_url, servers.smtp_url, allow=rule)
         laptop.start_daemon(is_forked=False)
-        headers: dict[str, str] = {}
+        headers: Json = {}
         for number in range(1, 11):
             parent = servers.deliver(f"QUESTION{number}. {filler}", **headers)
             headers = {"In_Reply_To": parent, "References": parent}

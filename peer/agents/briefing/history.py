@@ -35,7 +35,7 @@ def format_running_turn(peer: LocalPeer, turn: TurnRecord) -> str:
     return "\n".join([title, *lines, *remark]) if lines else ""
 
 
-def list_new_memories(briefing: TurnBriefing) -> list[TurnMemory]:
+def _list_new_memories(briefing: TurnBriefing) -> list[TurnMemory]:
     """Return the memories that the remaining recent turns do not quote in full."""
     shown = {
         " ".join(text.split())
@@ -109,7 +109,7 @@ def _format_actions(turn: JournalTurn, quoted_ids: Container[str] = ()) -> Itera
 
 def format_memories(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     """Yield a quoted line for each memory."""
-    for row in briefing.memories:
+    for row in _list_new_memories(briefing):
         origin = {
             "turn": f"your summary of turn {row.id}",
             "action": f"your action in turn {row.id}",

@@ -21,7 +21,6 @@ from peer.agents.briefing.history import (
     format_recent_turn,
     format_recent_turns,
     list_continued_messages,
-    list_new_memories,
     list_other_turns,
 )
 from peer.agents.briefing.models import (
@@ -194,7 +193,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
         else:
             kept = [row for row in getattr(briefing, name) if row not in rows]
             briefing = replace(briefing, omitted=omitted, **{name: kept})
-    return replace(briefing, memories=list_new_memories(briefing))
+    return briefing
 
 
 def may_be_caldav(connection: Connection) -> bool:

@@ -184,7 +184,7 @@ class HostedAgents:
 
     def _open(self, folder: str) -> _Agent:
         peer = open_hosted_agent(self._host, folder)
-        if self._starter is not None:
+        if self._starter is not None and self._host.is_resident:
             self._starter.prepare()
             peer.start_warm = self._starter.start
         self._agents[folder] = _Agent(peer, FolderScanner(peer))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, get_type_hints
 
 import pytest
@@ -13,7 +12,6 @@ import pytest
 import peer as public
 from peer import Turn, TurnBriefing, TurnInsight
 from peer.agents.briefing.models import decode_briefing
-from peer.agents.definition.config import load_agent_config
 from peer.home.text import JsonModel, TypedRow
 from soma_protocol.records import field_names
 
@@ -58,7 +56,6 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
         return "14 bar."
 
     team = make_team(writing=write, research=research)
-    Path(load_agent_config(team["writing"].home).directory, "pump.md").write_text("Valve pressure")
     team.api().send("research", "Begin.")
     team.run(2)
     team.api().send("writing", "What is the valve pressure?", kind="question")

@@ -37,7 +37,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 def started(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, str]]:
     """Return the variables of each background process, none of which is really started."""
     variables: list[dict[str, str]] = []
-    monkeypatch.setattr(launcher, "_started", [])
+    monkeypatch.setattr(processes, "_started", [])
     monkeypatch.setattr(environment, "start_background_process", lambda *a: variables.append(a[2]))
     return variables
 

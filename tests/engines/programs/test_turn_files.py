@@ -175,7 +175,9 @@ def test_engine_reads_and_uploads_the_file_of_a_reply(account: AgentAccount, age
         return steps[len(results) - 1]
 
     with serve_http(lambda _: build_response("KILO", content_type="a/b")) as (url, requests):
-        definition = f'[connections.shop]\nurl = "{url}"\nallow = ["PUT /export"]\n'
+        definition = (
+            f'[connections.shop]\ndescription = "CalDAV"\nurl = "{url}"\nallow = ["PUT /export"]\n'
+        )
         (clerk.directory / "agent.toml").write_text(definition)
         with use_model(clerk, respond, "--engine", agent):
             assert clerk.ask()["outcome"] == "done", clerk.read_logs()

@@ -120,7 +120,9 @@ def test_engine_reads_a_long_reply_and_uploads_only_readable_files(clerk: Engine
         serve_http(lambda _: build_response(text)) as (shop, sent),
         serve_json(respond) as (url, _),
     ):
-        definition = f'[connections.shop]\nurl = "{shop}"\nallow = ["PUT /export"]\n'
+        definition = (
+            f'[connections.shop]\ndescription = "CalDAV"\nurl = "{shop}"\nallow = ["PUT /export"]\n'
+        )
         (clerk.directory / "agent.toml").write_text(definition)
         clerk.run("config", "set", "providers.mine.url", url)
         clerk.add("--engine", "mine")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -38,7 +39,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
         with machine.open("books") as agent:
             run_turn_in_process(agent, serve, Peer.from_local)
 
-    monkeypatch.setattr("peer.interfaces.terminal.view.sleep_ms", take_turn)
+    monkeypatch.setattr("peer.interfaces.terminal.view.Event", lambda: Mock(wait=take_turn))
     return machine
 
 

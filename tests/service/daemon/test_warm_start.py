@@ -40,7 +40,7 @@ def run_report(starter: WarmStarter, folder: Path) -> tuple[int, str]:
     report = folder / "report"
     report.unlink(missing_ok=True)
     assert starter.start([*python_command("timeit"), "-n1", "-r1", REPORT], str(folder))
-    parent, key = wait_until(lambda: report.exists() and report.read_text().split())
+    parent, key = wait_until(lambda: report.read_text().split() if report.exists() else [])
     return int(parent), key
 
 
