@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from typing import Literal, NamedTuple, Self
 
 from peer.agents.journal.store import JournalStore
@@ -106,6 +106,10 @@ class AgentWatch:
     def get_data_version(self) -> int:
         """Return a number that changes with the database of a local agent, or else 0."""
         return self._agent.home.db.get_data_version() if self._agent else 0
+
+    def pin_data_version(self) -> AbstractContextManager[None]:
+        """Return `Database.pin_data_version` for a local agent, which speeds up many reads."""
+        return self._agent.home.db.pin_data_version() if self._agent else nullcontext()
 
     def mark_shown(self, ids: Iterable[str]) -> None:
         """Tell the agent's machine the full ids of messages and approvals that are displayed."""

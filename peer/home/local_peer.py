@@ -89,6 +89,7 @@ class LocalPeer:
         open_peers: The agents that a chat keeps open for reading, by their directories.
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
+        next_probe_ms: The monotonic time before which a daemon writes no test file again.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
         heartbeat_cache: The heartbeats that the current round of the machine's ticks has read.
         environment_files: By directory, the period and the result of the last search for them.
@@ -123,6 +124,7 @@ class LocalPeer:
     open_peers: dict[str, LocalPeer] = field(default_factory=dict)
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
+    next_probe_ms: int = 0
     last_polled_ms: dict[str, int] = field(default_factory=dict)
     heartbeat_cache: HeartbeatCache | None = None
     environment_files: dict[str, tuple[int, Sequence[str]]] = field(default_factory=dict)

@@ -23,7 +23,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, update_wrapper
+from functools import cached_property, lru_cache, update_wrapper
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -306,14 +306,20 @@ def list_tool_operations(kind: CallerKind) -> list[Operation[Any, ..., Any]]:
     Importing all operations would add a third to the cost of a turn, so this imports only the
     modules whose source has the kind as a string literal, other than as the key of a dictionary.
     """
-    literal = re.compile(rf"""["']{kind}["'](?!:)""".encode())
-    modules = set()
-    for module, path in _list_modules(""):
-        with suppress(FileNotFoundError), open(path, "rb") as file:  # A package may be empty.
-            if literal.search(file.read()):
-                modules.add(importlib.import_module(module).__name__)
+    modules = {
+        importlib.import_module(module).__name__
+        for module, path in _list_modules("")
+        if _has_literal(path, kind)
+    }
     declared = (each for _, each in sorted(_operations.items()) if kind in each.callers)
     return [each for each in declared if each.function.__module__ in modules]
+
+
+@lru_cache(maxsize=1_024)  # A forked turn inherits the results.
+def _has_literal(path: str, kind: str) -> bool:
+    with suppress(FileNotFoundError), open(path, "rb") as file:  # A package may be empty.
+        return bool(re.search(rf"""["']{kind}["'](?!:)""".encode(), file.read()))
+    return False
 
 
 def _list_modules(noun: str, first: str = "") -> Iterator[tuple[str, str]]:

@@ -383,8 +383,9 @@ def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
 
         briefing, text = build_restricted_briefing(peer, turn)
     else:
-        briefing = build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER))
-        briefing = fit_briefing(peer, briefing)
+        with peer.home.db.pin_data_version():
+            briefing = build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER))
+            briefing = fit_briefing(peer, briefing)
         config = load_agent_config(peer.home)
         if not config.engines:
             write_script(folder)

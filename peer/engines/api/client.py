@@ -205,8 +205,7 @@ class ModelClient:
         self._has_inspected_server = True
         self.model = self.model or self._select_only_model()
         if self._provider.is_local and self._provider.format == "openai":
-            self._check_template()
-            self._load_sampling()
+            self._inspect_local_server()
 
     def _fetch_response(self, request: Json) -> tuple[HttpResponse, Json]:
         """Return a response and its body, streamed or not. An incomplete one has only an error."""
@@ -361,17 +360,18 @@ class ModelClient:
         self.dialect.has_tools = False
         self._report("the model has no tool support, so the prompt describes the tools")
 
-    def _check_template(self) -> None:
-        """Adapt to llama.cpp, which drops the tools silently if the chat template lacks them."""
-        properties = parse_object(self._send(self._root_url, "/props", None).text)
+    def _inspect_local_server(self) -> None:
+        """Adapt to Ollama, or to llama.cpp, which drops the tools if its template lacks them."""
+        response = self._send(self._root_url, "/props", None)
+        if response.status == HTTPStatus.NOT_FOUND:
+            self._load_sampling()
+        properties = parse_object(response.text)
         self.dialect.reports_progress = "chat_template_caps" in properties
         if get_field(properties, "chat_template_caps", "supports_tools") is False:
             self._describe_tools_in_prompt()
 
     def _load_sampling(self) -> None:
-        if not self.dialect.reports_progress and "version" in parse_object(
-            self._send(self._root_url, ollama.VERSION, None).text
-        ):
+        if "version" in parse_object(self._send(self._root_url, ollama.VERSION, None).text):
             details = self._send(self._root_url, ollama.MODEL_DETAILS, {"model": self.model})
             self._sampling = ollama.read_sampling(details.text) if details.status < 300 else {}
 

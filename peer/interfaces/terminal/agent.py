@@ -25,6 +25,7 @@ from peer.bus.mail.message import Message
 from peer.bus.mail.save_attachments import save_attachments
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.statistics import get_last_item_row_id
 from peer.home.text import format_count, one_line
 from peer.interfaces import conversation, sending
 from peer.interfaces.terminal.view import Conversation, Entry, Status, Update
@@ -85,6 +86,7 @@ class AgentConversation(Conversation):
         self._state_stamp: object = None
         self._mail_stamp: object = None
         self._hint = ""
+        self._last_row_ids: list[int] = []
         self._entries: list[Entry] = []  # They outlast a poll that fails halfway.
         self._listed_ids: set[str] = set()
         self._steered_ids: set[str] = set()
@@ -114,7 +116,8 @@ class AgentConversation(Conversation):
             self._steered_ids |= steered
             if not self._is_first_poll:
                 self._notify(f"the running turn has taken {format_count(len(steered), 'message')}")
-        self._reload_if_due(live.turn)
+        with self.host.home.db.pin_data_version(), self._watch.pin_data_version():
+            self._reload_if_due(live.turn)
         entries, self._entries = self._entries, []
         output = [text for turn, text in self._output if turn == live.turn]
         output += textwrap.wrap(live.draft, _DRAFT_COLUMNS)[-_OUTPUT_LINES:]
@@ -180,6 +183,13 @@ class AgentConversation(Conversation):
     def _load_messages(self) -> list[Message]:
         """Return the conversation. Only its end is read again, unless all of that is new."""
         if self._messages and self._agent.is_local:  # A copy may deliver older messages late.
+            with open_agent_records(self.host, self._name) as agent:
+                row_ids = [
+                    get_last_item_row_id(peer.home.db) for peer in (self.host, agent) if peer
+                ]
+            if row_ids == self._last_row_ids:
+                return self._messages
+            self._last_row_ids = row_ids
             latest = conversation.list_conversation(self.host, self._name, _RELOADED_MESSAGES)
             ids = {message.id for message in latest}
             if latest and latest[0].id in self._listed_ids:
@@ -370,7 +380,7 @@ class AgentConversation(Conversation):
         stored = [message for id in ids if (message := find_message(self.host, id))]
         if unread := [each for each in stored if each.read_at is None and not each.is_local]:
             Mailbox(self.host.home, self.host.identity).mark_read(unread, self.host.clock.wall_ms())
-        self._watch.mark_shown(ids)
+        self._watch.mark_shown(id for id in ids if id != self._sent_id)
 
     def save_files(self, id: str, directory: str) -> list[str]:
         """Save a message's files under new names, and return their paths."""

@@ -149,7 +149,9 @@ class HostedAgents:
                     for routine in routines
                     if routine.mail
                 )
-                if is_tick_requested(peer) or is_tick_needed(peer) or scanner.has_awaited_result():
+                with peer.home.db.pin_data_version():
+                    is_due = is_tick_requested(peer) or is_tick_needed(peer)
+                if is_due or scanner.has_awaited_result():
                     self._due.add(folder)
         self._poll_watches(watchers)
         self._watch_mail(mail_routines)

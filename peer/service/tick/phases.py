@@ -58,6 +58,7 @@ from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 
 LinkedTick = Callable[[LocalPeer], TickReport | None]
+_PROBE_INTERVAL_MS = 60_000
 
 
 def _run_tick_alone(peer: LocalPeer) -> TickReport:
@@ -176,6 +177,15 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
     key_state.detect_clone_in_feed(peer)
     audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))
     _queue_receipts_for_new_epoch(peer, authorization)
+    _probe_folder(peer)
+
+
+def _probe_folder(peer: LocalPeer) -> None:
+    """Check that the shared folder keeps a file. A daemon's burst of ticks does that only once."""
+    now_ms = peer.clock.monotonic_ms()
+    is_in_daemon = peer.is_resident or peer.start_warm is not None
+    if is_in_daemon and now_ms < peer.next_probe_ms:
+        return
     probe = canonical.encode_base32(peer.entropy.random_bytes(16)).encode()
     with get_batching(peer.share).batch():  # On a git remote, the write and the removal cancel out.
         is_intact = peer_folder.probe_write(peer.share, peer.name, probe)
@@ -184,6 +194,7 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
             "a test file read back from the shared folder differs from the one written; check "
             "the drive"
         )
+    peer.next_probe_ms = now_ms + _PROBE_INTERVAL_MS
 
 
 def _release_folder(peer: LocalPeer) -> None:
