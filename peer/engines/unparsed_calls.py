@@ -1,4 +1,4 @@
-"""Recognize a tool call amid a model's text, so that it is not sent as an answer (PROMPT-5).
+"""Recognize a tool call amid a model's text, so that it is not sent as an answer (BRIEF-5).
 
 Such a call is not run, because the model may only be quoting an untrusted text. An answer may well
 discuss code, so a call needs a template's exact token, or a real tool with one of its parameters.

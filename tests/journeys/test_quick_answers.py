@@ -79,7 +79,7 @@ def read_memory(process: psutil.Process) -> Iterator[bytes]:
 def test_answer_has_a_small_request_and_leaves_no_secret_in_the_prepared_process(
     laptop: Account, model: Model
 ) -> None:
-    """WARM-1, PROMPT-1, PROMPT-3."""
+    """WARM-1, BRIEF-1, BRIEF-3."""
     assert ask(laptop) == ask(laptop) == ["At nine."]
     first, second = model.requests
     assert int(first["headers"]["Content-Length"]) <= 7_000
@@ -131,7 +131,7 @@ def test_turn_outlives_the_prepared_process_which_is_then_replaced(
 
 
 def test_tenth_mail_of_a_thread_has_each_text_once(laptop: Account, tmp_path: Path) -> None:
-    """PROMPT-1, PROMPT-2."""
+    """BRIEF-1, BRIEF-2."""
     filler = "The flat has parking, linen and a view of the harbour. " * 20
 
     def respond(request: Json) -> Response:

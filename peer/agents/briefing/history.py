@@ -1,6 +1,6 @@
 """Write an agent's past as text: its journal, its recent turns and its memories.
 
-A message or a mail that is quoted with its conversation is only named here (PROMPT-1).
+A message or a mail that is quoted with its conversation is only named here (BRIEF-1).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Offer a turn's model its common tools, and load each of the others on demand (PROMPT-4).
+"""Offer a turn's model its common tools, and load each of the others on demand (BRIEF-4).
 
 Every request pays for each offered tool, and a small model chooses badly among many. A tool is
 loaded once the conversation has called it, or has its name in backticks. So `load_tools` only has

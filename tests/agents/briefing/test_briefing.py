@@ -149,7 +149,7 @@ def test_last_turn_comes_with_the_question_that_it_answered(make_team) -> None:
     ],
 )
 def test_marker_is_not_part_of_an_answer(make_team, text: str, answer: str | None) -> None:
-    """PROMPT-5."""
+    """BRIEF-5."""
     team = make_team(clerk=lambda turn: text)
     team.api().send("clerk", "When do you open?", kind="question")
     team.run(2)
@@ -158,7 +158,7 @@ def test_marker_is_not_part_of_an_answer(make_team, text: str, answer: str | Non
 
 
 def test_conversation_is_quoted_once(make_team, monkeypatch: pytest.MonkeyPatch) -> None:
-    """PROMPT-1."""
+    """BRIEF-1."""
     monkeypatch.setattr("peer.interfaces.conversation.tick_unattended_agents", lambda host: None)
     prompts: list[str] = []
 

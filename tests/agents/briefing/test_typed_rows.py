@@ -56,6 +56,7 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
         return "14 bar."
 
     team = make_team(writing=write, research=research)
+    (team.network.base / "writing" / "pump.md").write_text("Check the valve pressure weekly.")
     team.api().send("research", "Begin.")
     team.run(2)
     team.api().send("writing", "What is the valve pressure?", kind="question")

@@ -63,7 +63,7 @@ def test_other_caller_gets_no_server(
 
 
 def test_agent_with_only_its_owner_gets_no_tool_for_a_team(tmp_path: Path) -> None:
-    """PROMPT-4."""
+    """BRIEF-4."""
     team = Team(tmp_path, clerk=lambda turn: "")
     agent = Locator(home=get_home_root(team.network.folder("clerk")), name="clerk", environment={})
     tools = {tool["name"]: tool for tool in main.build_turn_server(agent, "turn.json").list_tools()}

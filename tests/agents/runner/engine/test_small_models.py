@@ -28,7 +28,7 @@ def list_offered(request: Json) -> list[str]:
 
 
 def test_rare_tool_is_added_at_the_end_once_it_is_loaded(agent: AgentRun) -> None:
-    """PROMPT-4."""
+    """BRIEF-4."""
     calls = [build_call("load_tools", names=names) for names in ("alarm", ["raise_alert"])]
     agent.run(respond_in_order(*(build_reply(tool_calls=[call]) for call in calls)))
     first, second, third = map(list_offered, agent.requests)
@@ -41,7 +41,7 @@ def test_rare_tool_is_added_at_the_end_once_it_is_loaded(agent: AgentRun) -> Non
 
 
 def test_tool_that_the_prompt_names_is_offered_and_any_other_can_be_called(agent: AgentRun) -> None:
-    """PROMPT-4."""
+    """BRIEF-4."""
     agent.instructions = "Use `withdraw_call` if needed."
     agent.run(respond_in_order(build_reply(tool_calls=[build_call("raise_alert")])))
     assert list_offered(agent.requests[0])[-2:] == ["load_tools", "withdraw_call"]
@@ -75,7 +75,7 @@ def test_task_is_offered_all_of_its_tools(agent: AgentRun) -> None:
     ],
 )
 def test_call_in_text_is_neither_run_nor_the_answer(agent: AgentRun, text: str) -> None:
-    """PROMPT-5."""
+    """BRIEF-5."""
     assert agent.run(respond_in_order(build_reply(text))).answer == "done"
     event = agent.run(lambda request: build_reply(text))
     assert (bool(event.error), event.answer, agent.calls) == (True, "", [])
@@ -99,7 +99,7 @@ def test_text_about_a_tool_is_an_answer(agent: AgentRun, text: str) -> None:
 
 
 def test_text_beside_a_call_is_not_the_answer_if_it_has_another_call(agent: AgentRun) -> None:
-    """PROMPT-5."""
+    """BRIEF-5."""
     first = build_reply("Now. <tool_call>{broken", tool_calls=[build_call("shell", command="ls")])
     assert agent.run(respond_in_order(first, build_reply(""), build_reply(""))).answer == ""
 
@@ -116,7 +116,7 @@ def test_text_beside_a_call_is_not_the_answer_if_it_has_another_call(agent: Agen
 def test_dropped_message_is_inferred_from_the_counts(
     requests: list[tuple[int, int]], *, is_cut: bool
 ) -> None:
-    """PROMPT-6."""
+    """BRIEF-6."""
     window = ContextWindow()
     window.size = 4_096
     assert [window.is_exceeded(*request) for request in requests][-1] == is_cut
@@ -146,7 +146,7 @@ def test_ollama_gets_the_temperature_of_its_model(agent: AgentRun) -> None:
 
 @pytest.mark.parametrize("is_listed", [True, False])
 def test_reply_to_a_cut_prompt_is_discarded(agent: AgentRun, *, is_listed: bool) -> None:
-    """PROMPT-6."""
+    """BRIEF-6."""
     agent.instructions = "Be kind. " * 1_000
     server = Ollama(agent, 512, build_reply(tool_calls=[build_call("shell", command="ls")]))
     if not is_listed:
@@ -156,7 +156,7 @@ def test_reply_to_a_cut_prompt_is_discarded(agent: AgentRun, *, is_listed: bool)
 
 
 def test_tool_output_is_shortened_until_ollama_reads_the_whole_prompt(agent: AgentRun) -> None:
-    """PROMPT-6."""
+    """BRIEF-6."""
     agent.output = "line\n" * 5_000
     call = build_reply(tool_calls=[build_call("shell", command="ls")])
     assert agent.run(Ollama(agent, 2_048, call, build_reply("from a cut prompt"))).answer == "done"
