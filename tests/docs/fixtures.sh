@@ -89,28 +89,39 @@ _result_event() {
     printf '{"type":"result","usage":{"output_tokens":1800},"total_cost_usd":%s,%s}' "$1" "$2"
 }
 
-# --- The README's shop ---
+# --- The README's mailbox ---
 
-# Provide the files of a clone, and a `claude` that refunds order 1042 once that is approved.
-prepare_shop() {
+# Provide the files of a clone, and a `claude` that replies to the mail in its prompt.
+prepare_inbox() {
     ln -s "$PYTHONPATH/sample_network" . &&
-        install_fake_claude "Order 1042 is refunded." \
-            "peer call stripe POST /refunds --data 'charge=ch_1042&amount=2450' >&2 ||
-                exec echo '$(_result_event 0.03 '"result":"NO_REPLY"')'"
+        install_fake_claude NO_REPLY "python $PYTHONPATH/tests/docs/assistant.py >&2"
 }
 
-# Point the team in ~/shop at a local imitation of Stripe, which ends with the page.
-start_stripe() {
-    python -m tests.docs.stripe ~/shop > /dev/null 2>&1 &
-    until [ -s ~/shop/key ]; do
+# Point the team in ~/inbox at local mail servers, which end with the page.
+start_mailbox() {
+    python -m tests.docs.mailbox ~/inbox > /dev/null 2>&1 &
+    until [ -s ~/inbox/password ]; do
         kill -0 $! && sleep 0.2 || return
     done
 }
 
-# Store the key that a reader pastes at the prompt.
-paste_key() {
-    peer agent secret books STRIPE_KEY --file ~/shop/key &&
-        peer agent secret clerk STRIPE_KEY --file ~/shop/key
+# Store the password that a reader pastes at the prompt.
+paste_password() {
+    peer agent secret assistant MAIL_PASSWORD --file ~/inbox/password
+}
+
+# Let the reader's mail arrive.
+send_mail() {
+    touch ~/inbox/deliver
+}
+
+# Usage: wait_for_sent_mail TEXT
+# Tick until the SMTP server has a mail with TEXT. Fail after three minutes.
+wait_for_sent_mail() {
+    local deadline=$((SECONDS + 180))
+    until grep -qsF "$1" ~/inbox/sent; do
+        ((SECONDS < deadline)) && peer tick > /dev/null && sleep 1 || return
+    done
 }
 
 # Usage: wait_for COMMAND TEXT

@@ -18,9 +18,9 @@ def test_shipped_shop_reports_and_waits_for_the_approval_of_a_refund(tmp_path: P
     files = set(shop.rglob("*"))
     result = simulate(shop / "scenario.toml")
     assert not result.failed_turns
-    held, refunded, _ = (turn for turn in result.turns if turn.agent == "clerk@main")
+    held, refunded, *_ = (turn for turn in result.turns if turn.agent == "clerk@main")
     assert (refunded.time_s - held.time_s, "re_1" in refunded.summary) == (600, True)
-    assert "Refunds: 24.50 EUR (1)" in result.turns[-1].summary
+    assert "Refunds: 28.50 EUR (2)" in result.turns[-1].summary
     assert (len(result.omissions), set(shop.rglob("*"))) == (1, files)
 
 
@@ -89,6 +89,8 @@ def test_mailbox_of_a_team_needs_no_stand_in_and_no_password(tmp_path: Path) -> 
     ("name", "right", "wrong", "outcomes"),
     [
         ("shop", "REFUND_DAYS = 30", "REFUND_DAYS = 90", ["failed"] * 3),
+        ("shop", "int(euros[1]) * 100", "int(euros[1]) * 300", ["failed"] * 2),
+        ("inbox", '"Please confirm" in message.text', "True", ["failed"] * 2),
         ("research", "I could not read {source}", "Nothing is new.", ["failed", "failed"]),
         ("servers", "turn.send(owner, ", "str.count(owner, ", ["failed", "not checked"]),
     ],

@@ -16,12 +16,22 @@ from tests.support.servers.raw_http import Request, build_response, serve_http
 
 TEAMS = Path(__file__).parents[2] / "sample_network" / "teams"
 STRIPE_KEY = "made-up-7Qm2Vx9Lk4"
+MAIL_PASSWORD = "made-up-4Hn8Wc3Rt6"
+FIRST_MAIL = "Please confirm that this has reached you."  # The README's.
 StripeLists = dict[str, list[dict[str, Any]]]
 
 
 def copy_team(name: str, parent: Path) -> Path:
     """Copy a shipped team into a directory, and return the copy."""
     return Path(shutil.copytree(TEAMS / name, parent / name))
+
+
+def set_mail_servers(inbox: Path, imap_url: str, smtp_url: str) -> None:
+    """Make the README's edit in a copy of the team `inbox`, for bookings@example.org."""
+    path = inbox / "assistant/agent.toml"
+    text = path.read_text().replace("you@", "bookings@")
+    text = text.replace("imaps://imap.example.org", imap_url)
+    path.write_text(text.replace("smtps://smtp.example.org", smtp_url))
 
 
 @contextmanager

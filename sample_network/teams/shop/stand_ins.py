@@ -1,6 +1,7 @@
 """A made-up Stripe account and a scripted clerk, for trials. The real team does not use them."""
 
 import json
+import re
 from urllib.parse import parse_qsl, urlsplit
 
 CREATED = 1_767_614_400  # Noon of a simulation's first day.
@@ -78,7 +79,10 @@ def clerk(turn):
         if charge["description"].lower() in request:
             if turn.now.timestamp() - charge["created"] > REFUND_DAYS * DAY_S:
                 return f"{charge['description']} is over {REFUND_DAYS} days old. Refund it anyway?"
-            form = f"charge={charge['id']}&amount={charge['amount']}"
+            euros = re.search(r"(\d+) euros", request)
+            form = (
+                f"charge={charge['id']}&amount={int(euros[1]) * 100 if euros else charge['amount']}"
+            )
             refund = json.loads(turn.call("stripe", "POST", "/refunds", data=form))
             return f"{charge['description']} is refunded ({refund['id']})."
     return "There is no such order."
