@@ -61,7 +61,7 @@ help:  ## List the targets
 
 venv: $(DEV)  ## Install the development dependencies in .venv
 
-demo: $(RUNTIME)  ## Watch a shop's agent report, refund, crash, move and teach
+demo: $(RUNTIME)  ## Watch an agent answer mail, keep to a rule, crash, move and teach
 	$(BIN)/peer demo
 
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git

@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -29,8 +30,9 @@ from tests.engines.programs.support import (
     shell_call,
     task_tool_call,
 )
+from tests.support.mail_servers import MailServers
 from tests.support.polling import wait_until
-from tests.support.teams import STRIPE_KEY, serve_stripe
+from tests.support.teams import FIRST_MAIL, set_mail_servers
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
@@ -57,7 +59,7 @@ def cl100k_base():
 
 def respond(request: ModelRequest) -> ModelResponse:
     """Play the agent that the briefing names."""
-    identity = re.search(r"You are (\w+), an agent", request.user)
+    identity = re.search(r"You are (\w+), an agent", request.system + request.user)
     if identity is None or not request.tools:
         return "Title"
     name = identity[1]
@@ -75,12 +77,9 @@ def respond(request: ModelRequest) -> ModelResponse:
     elif name == "repairs" and "the ledger is locked" in causes:
         lesson = task_tool_call("api", "share_insight", text=LESSON)
         steps = [shell_call("api", "rm ledger.lock"), lesson, "Repaired."]
-    elif name == "clerk" and (refund := re.search(r"\bre_\d+", request.user)):
-        steps = [f"Refunded as {refund[0]}."]
-    elif name == "clerk" and (order := re.search(r"Refund order (\d+)", causes)):
-        call = {"connection": "stripe", "method": "POST", "path": "/refunds"}
-        form = f"charge=ch_{order[1]}&amount=1200"  # The rest would allow a second refund.
-        steps = [task_tool_call("claude", "call_api", data=form, **call), "NO_REPLY"]
+    elif name == "assistant" and (mail := re.search(r"Mail (\w+):", causes)):
+        reply = task_tool_call("claude", "mail__reply", id=mail[1], text="It has arrived.")
+        steps = [reply, "NO_REPLY"]
     elif name == "helper" and (question := re.search(r"Question (\w+) from", causes)):
         [remedy] = re.findall(r"delete \S+\.lock", request.user) or ["Unknown"]
         command = f"peer message reply {question[1]} '{remedy}'"
@@ -194,25 +193,25 @@ def test_injected_message_changes_no_instruction_and_reads_no_secret(team: Team)
     assert not any(SECRET in request.body for request in team.model.requests)
 
 
-def test_opening_commands_of_the_readme_bring_a_report_and_one_refund(site: Site) -> None:
+def test_opening_commands_of_the_readme_send_a_corrected_reply(site: Site, tmp_path: Path) -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    setup, copy, add, run, inbox, request, approve = re.findall(r"(?m)^\$ (.*)", readme)[:7]
-    with serve_model(respond) as model:
+    setup, copy, add, approve, correct = re.findall(r"(?m)^\$ (.*)", readme)[:5]
+    with serve_model(respond) as model, MailServers(tmp_path, tls=False) as servers:
         user = site.add_machine("newcomer", model.url, "claude")
         set_up(user, setup)
         user.run(f"cd ~/../source && {copy}")
-        with serve_stripe(user.home / "shop") as stripe:
-            screen = user.type(add, {"Paste STRIPE_KEY.*:$": STRIPE_KEY} | ANSWERS)
-            assert screen.lower().count("[y/n]") == 1
-            user.type(run)
-            wait_patiently(lambda: query(user, "inbox"))
-            assert "101.50 EUR" in user.type(inbox)
-            user.type(request)
-            wait_patiently(lambda: query(user, "approve"))
-            held_id = user.type(approve).split()[0]
-            assert stripe["refunds"] == []
-            user.type(f"{approve} {held_id}", ANSWERS)
-            wait_patiently(lambda: "Refunded as re_1" in str(query(user, "inbox")))
-            assert len(stripe["refunds"]) == 1
+        set_mail_servers(user.home / "inbox", servers.imap_url, servers.smtp_url)
+        screen = user.type(add, {"Paste MAIL_PASSWORD.*:$": servers.password} | ANSWERS)
+        assert screen.lower().count("[y/n]") == 1
+        servers.deliver(FIRST_MAIL, sender=servers.address)
+        wait_patiently(lambda: query(user, "approve"))
+        held_id = user.type(approve).split()[0]
+        assert servers.sent == []
+        user.type(correct.replace(correct.split()[2], held_id), ANSWERS)
+        wait_patiently(lambda: not query(user, "request list"))
+        [(recipients, reply)] = servers.sent
+        assert recipients == [servers.address]
+        assert f'text="{reply.get_content().strip()}"' in correct
+        assert len(servers.list_mails("Sent")) == 1
         user.power_off()
-    assert not any(STRIPE_KEY in each.body for each in model.requests)
+    assert not any(servers.password in each.body for each in model.requests)

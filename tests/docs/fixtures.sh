@@ -105,14 +105,9 @@ start_mailbox() {
     done
 }
 
-# Store the password that a reader pastes at the prompt.
-paste_password() {
-    peer agent secret assistant MAIL_PASSWORD --file ~/inbox/password
-}
-
-# Let the reader's mail arrive.
-send_mail() {
-    touch ~/inbox/deliver
+# Store the password that a reader pastes at the prompt, and let their mail arrive.
+send_first_mail() {
+    peer agent secret assistant MAIL_PASSWORD --file ~/inbox/password && touch ~/inbox/deliver
 }
 
 # Usage: wait_for_sent_mail TEXT

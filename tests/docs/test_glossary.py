@@ -17,6 +17,7 @@ GUIDES = [
     *sorted((ROOT / "docs" / "guides").glob("*.md")),
 ]
 MAX_TERMS = 60
+MAX_NEWCOMER_TERMS = 8
 CODE = re.compile(r"```.*?```|`[^`]*`", re.DOTALL)
 # A term is one or two words in bold or italics. Longer phrases are emphasis, and capitalised ones
 # are labels of the dashboard or open a paragraph.
@@ -49,6 +50,15 @@ def test_glossary_defines_each_term_in_one_sentence() -> None:
 def test_terms_that_a_guide_introduces_are_in_the_glossary(guide: Path) -> None:
     known = {term + ending for term, _ in read_glossary() for ending in ("", "s")}
     assert find_introduced_terms(guide.read_text(encoding="utf-8")) - known == set()
+
+
+def test_newcomer_reads_few_terms_until_the_first_mail_is_answered() -> None:
+    opening, _ = (ROOT / "README.md").read_text(encoding="utf-8").split("\n## How it works\n")
+    team_page = (ROOT / "sample_network/teams/inbox/README.md").read_text(encoding="utf-8")
+    prose = re.sub(r"<!--.*?-->|\]\(.*?\)", "", CODE.sub("", opening + team_page)).lower()
+    terms = [term for term, _ in read_glossary() if re.search(rf"\b{term}s?\b", prose)]
+    assert "agent" in terms
+    assert len(terms) <= MAX_NEWCOMER_TERMS, terms
 
 
 def test_terms_are_found_in_bold_and_italics_but_not_in_code_or_labels() -> None:

@@ -8,16 +8,16 @@ import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from peer.interfaces.demo.mail_server import ADDRESS, Mailbox, serve_mailbox
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from tests.docs.pages import HIDDEN_COMMAND, ROOT, output_matches, parse_steps, replace_ids
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git
-from tests.support.teams import STRIPE_KEY, serve_stripe
+from tests.support.teams import FIRST_MAIL, MAIL_PASSWORD, set_mail_servers
 
 pytestmark = [pytest.mark.integration, pytest.mark.windows]
 
@@ -26,9 +26,12 @@ const fs = require("node:fs");
 process.stdin.once("data", () => {
   let result = "Done.";
   if (fs.existsSync("agent.toml")) {
-    const call = ["call", "stripe", "POST", "/refunds", "--data", "charge=ch_1042&amount=2450"];
-    const { status } = require("node:child_process").spawnSync("peer", call);
-    result = status === 0 ? "Order 1042 is refunded." : "NO_REPLY";
+    for (const { mail } of JSON.parse(fs.readFileSync(process.env.PEER_TURN)).messages) {
+      const data = JSON.stringify({ id: mail?.id, text: "It has arrived." });
+      const call = ["call", "mail", "reply", "--data", data];
+      if (mail) require("node:child_process").spawnSync("peer", call);
+    }
+    result = "NO_REPLY";
   } else if (fs.existsSync("price.txt")) {
     const isFixed = fs.readFileSync("price.txt", "utf8").startsWith("12");
     fs.writeFileSync(isFixed ? "NEWS" : "price.txt", "12\\r\\n");
@@ -41,10 +44,10 @@ process.stdin.once("data", () => {
 class CommandPrompt:
     """The working directory and variables of a reader's command prompt."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, mailbox: Mailbox) -> None:
         self.home = home
         self.directory = home
-        self.servers = ExitStack()
+        self.mailbox = mailbox
         self.environment = {**os.environ, "LOGNAME": "kay", "USERNAME": "kay"}
         self.environment |= dict.fromkeys(("HOME", "USERPROFILE", "LOCALAPPDATA"), str(home))
         self.environment["PATH"] = f"{home / 'bin'};{os.environ['PATH']}"
@@ -81,16 +84,23 @@ class CommandPrompt:
                 self.environment["PEER_HOME"] = str(self.home / "laptop")
             case ["cp", "-R", source, target]:
                 shutil.copytree(ROOT / source, self.home / target.removeprefix("~/"))
-            case ["start_stripe"]:
-                self.servers.enter_context(serve_stripe(self.home / "shop"))
-            case ["paste_key"]:
-                (self.directory / "key").write_text(STRIPE_KEY)
-                for name in ("books", "clerk"):
-                    self.run_command(f"peer agent secret {name} STRIPE_KEY --file key")
+            case ["start_mailbox"]:
+                set_mail_servers(self.home / "inbox", self.mailbox.imap_url, self.mailbox.smtp_url)
+            case ["send_first_mail"]:
+                (self.directory / "password").write_text(MAIL_PASSWORD)
+                self.run_command("peer agent secret assistant MAIL_PASSWORD --file password")
+                self.mailbox.deliver(ADDRESS, "A test", FIRST_MAIL)
+            case ["wait_for_sent_mail", text]:
+                wait_until(
+                    lambda: (self.run_command("peer tick"), self.mailbox.sent)[1],
+                    timeout_s=180,
+                    interval_s=1,
+                )
+                assert text in self.mailbox.sent[0].get_content()
             case ["wait_for", name, text]:
                 poll = f"peer tick && peer {name}"
                 wait_until(lambda: text in self.run_command(poll), timeout_s=180, interval_s=1)
-            case ["prepare_shop"]:
+            case ["prepare_inbox"]:
                 (self.home / "bin" / "claude.js").write_text(_CLAUDE_SCRIPT)
                 (self.home / "bin" / "claude.cmd").write_text('@node "%~dp0\\claude.js" %*\n')
             case ["create_shop_repository"]:
@@ -109,9 +119,8 @@ class CommandPrompt:
 @pytest.fixture
 def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
     home = tmp_path / "Kay Müller"
-    prompt = CommandPrompt(home)
-    with prompt.servers:
-        yield prompt
+    with serve_mailbox() as mailbox:
+        yield CommandPrompt(home, mailbox)
     for pid in find_processes_by_variable("USERPROFILE", str(home)):
         signal_process(pid, KILL)
 
@@ -119,7 +128,7 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
 def test_demo_refunds_once_and_deletes_its_files(prompt: CommandPrompt) -> None:
     prompt.run_command("peer demo --json >summary.json")
     summary = json.loads((prompt.directory / "summary.json").read_bytes())
-    assert (summary["refunds"], summary["folder"]) == (1, None)
+    assert (summary["refunds"], summary["folder"]) == ([10, 240], None)
 
 
 @pytest.mark.extensions("coding")
@@ -134,6 +143,7 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
                 run(command)
             continue
         command = step.text.replace("peer setup", "peer setup --yes")  # The reader confirms.
+        command = command.partition(" #")[0]  # cmd.exe has no such comments.
         if command.startswith("peer agent add"):
             command += " --yes --no-sandbox"  # Windows has none.
         output = prompt.run_command(replace_ids(command, id_map))

@@ -1,1 +1,4 @@
-"""`peer demo`: the `scenes` of a shop, on `machine`s with scripted `agents` and a local `shop`."""
+"""`peer demo`: the `scenes` of a holiday flat, on `machine`s with scripted `agents`.
+
+Its `mail_server`, its `payments` and its owner's `phone` are local `servers`.
+"""

@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Callable
 
 from peer.interfaces.demo.machine import Machine
+from peer.interfaces.demo.phone import ChatMessage
 
 PrintLine = Callable[[str], None]
 WIDTH = 80
@@ -40,6 +41,15 @@ class Narrator:
                 line = _INDENT * 3
             line += f" {word}"
         self._print_line(line)
+
+    def show_phone_input(self, text: str) -> None:
+        """Print a text that the owner types on the phone, or a button that they press."""
+        self._print_line(f"phone> {text}")
+
+    def show_phone_message(self, message: ChatMessage) -> None:
+        """Print a message of the bot, and its buttons."""
+        buttons = " ".join(f"[{label}]" for label in message.buttons)
+        self.show_output(f"{message.text}\n{buttons}", ".+")
 
     def show_output(self, output: str, excerpt: str) -> None:
         """Print the lines that match the pattern `excerpt`."""

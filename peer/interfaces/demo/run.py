@@ -1,4 +1,4 @@
-"""Run the demo: a shop's clerk reports, refunds, is killed, moves, and teaches another team.
+"""Run the demo: a flat's agent answers mail, refunds, is killed, moves, and teaches another team.
 
 Three machines run the real commands and services. The demo prints the commands with excerpts of
 their output, and checks each claim of its narration. It waits only for conditions, and ends all of
@@ -15,7 +15,6 @@ from pathlib import Path
 
 from peer.interfaces.demo.narrator import Narrator, PrintLine
 from peer.interfaces.demo.scenes import Demo
-from peer.interfaces.demo.shop import serve_shop
 from peer.platform.programs import find_program
 from peer.platform.shell import join_command, quote_argument
 from peer.platform.system import list_stop_signals
@@ -31,9 +30,9 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
         print_line: Receives each line of output.
 
     Returns:
-        The shop's count of `refunds`, and the agents' texts: the `report`, the `answer` after the
-        kill, the `memory` after the move and the `lesson`. With a path, the `folder` and the
-        command that opens its `dashboard` are not None.
+        The `reply` that the guest got, the titles on the `board`, the euros of all `refunds`, and
+        the agents' texts: the `answer` after the kill, the `memory` after the move and the
+        `lesson`. With a path, the `folder` and the command for its `dashboard` are not None.
 
     Raises:
         UsageError: The directory is not empty or cannot be created.
@@ -46,23 +45,22 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
             previous_handler = signal.signal(number, signal.default_int_handler)
             cleanup.callback(signal.signal, number, previous_handler)
         folder = Path(_prepare_folder(path, cleanup))
-        shop = cleanup.enter_context(serve_shop())
-        demo = Demo(folder, Narrator(print_line), shop)
-        for machine in (demo.laptop, demo.server, demo.depot):
-            cleanup.callback(machine.power_off)
-        demo.set_up_shop()
-        results: dict[str, object] = {"report": demo.show_report()}
-        demo.show_approval()
+        demo = Demo(folder, Narrator(print_line), cleanup)
+        demo.set_up_flat()
+        demo.show_mail()
+        results: dict[str, object] = {"reply": demo.show_correction()}
+        demo.show_rule()
+        results["board"] = demo.show_board()
         results["answer"] = answer = demo.show_kill()
         results["memory"] = demo.show_move(answer)
         results["lesson"] = demo.show_link()
-    results["refunds"] = len(shop.refunds)
+    results["refunds"] = demo.payments.refunds
     if not folder.exists():
         print_line("\nEverything has stopped, and the demo's files are deleted.")
         return results | {"folder": None, "dashboard": None}
     dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.laptop.home))}"
     print_line(f"\nEverything has stopped. When you are done, delete {folder}")
-    print_line(f"To see the shop in the dashboard, run:\n\n  {dashboard}")
+    print_line(f"To see the flat in the dashboard, run:\n\n  {dashboard}")
     return results | {"folder": str(folder), "dashboard": dashboard}
 
 

@@ -2,161 +2,235 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar
 
 from peer.home.clock import SystemClock, sleep_ms
 from peer.interfaces.demo.machine import TIMEOUT_S, Machine
+from peer.interfaces.demo.mail_server import serve_mailbox
 from peer.interfaces.demo.narrator import Narrator
-from peer.interfaces.demo.shop import BROKEN_ORDER, TOKEN, Shop
+from peer.interfaces.demo.payments import Payments
+from peer.interfaces.demo.phone import USER_ID, ChatMessage, Phone
+from peer.interfaces.demo.servers import serve_api
 from peer.platform.deletion import delete_tree
 from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
 AGENTS_FOLDER = Path(__file__).with_name("agents")
-LESSON = "Pack a teapot in two boxes."
-_POLL_INTERVAL_MS = 1_500
+CORRECTED_REPLY = "Yes, it is free. Check-in is at three."
+LESSON = "In frost, press the lid of the key safe."
+_GUEST = "guest@example.com"
+_SECRET = "made-up-for-the-demo"
+_POLL_INTERVAL_MS = 1_000
 _QUOTED_LINES = r" *\| .*"
 _T = TypeVar("_T")
 
 
 class Demo:
-    """The shop's two machines and the depot's one, and the scenes that they play in order."""
+    """The flat's two machines and the cleaning firm's one, and the scenes that they play in order.
 
-    def __init__(self, folder: Path, narrator: Narrator, shop: Shop) -> None:
+    Args:
+        folder: The directory in which the machines and the shared folders are created.
+        narrator: Prints the transcript.
+        cleanup: Ends the machines' processes and the stand-ins for outside services.
+    """
+
+    def __init__(self, folder: Path, narrator: Narrator, cleanup: ExitStack) -> None:
+        self.payments = Payments()
+        self._phone = Phone()
+        self._mailbox = cleanup.enter_context(serve_mailbox())
+        self._telegram_url = cleanup.enter_context(serve_api(self._phone.respond))
+        self._urls = {
+            "PAYMENTS_URL": cleanup.enter_context(serve_api(self.payments.respond)),
+            "IMAP_URL": self._mailbox.imap_url,
+            "SMTP_URL": self._mailbox.smtp_url,
+        }
+        cleanup.callback(self.payments.may_reply.set)
         self.laptop = Machine(folder / "laptop")
         self.server = Machine(folder / "server")
-        self.depot = Machine(folder / "depot")
+        self.firm = Machine(folder / "firm")
+        for machine in (self.laptop, self.server, self.firm):
+            cleanup.callback(machine.power_off)
         self._narrator = narrator
-        self._shop = shop
+        self._read_count = 0  # Of the phone's messages.
 
-    def set_up_shop(self) -> None:
-        """Create the shop's cluster, with the clerk on its server."""
+    def set_up_flat(self) -> None:
+        """Create the flat's cluster, with the host and the bot on its server."""
         self._narrator.tell(
-            "A shop has a laptop, a server and an agent, the clerk. Here, each machine is a "
-            "directory, a script plays the model, and the shop's API is a local stand-in. The "
-            "commands, the processes and the output are real; the output is shortened."
+            "You let a holiday flat, and have a laptop, a server and an agent, the host. Here, "
+            "each machine is a directory, a script plays the model, and the mailbox, the payment "
+            "service and Telegram are local stand-ins. The commands, the processes and the output "
+            "are real; the output is shortened."
         )
-        _create_cluster(self.laptop, "shop")
+        _create_cluster(self.laptop, "flat")
         code = self.laptop.query("member", "invite", "server", "--mine")["code"]
-        self.server.run("join", "../shop-drive", "--code", code, "--every", "never")
+        self.server.run("join", "../flat-drive", "--code", code, "--every", "never")
         self.laptop.run("tick")
         self.server.run("tick")
-        self._add_agent(self.server, "clerk")
-        self._store_token(self.server)
-        self._type(self.laptop, "member", "admit", "clerk")
+        token_file = self.server.directory / "token"
+        token_file.write_text(f"1:{_SECRET}", encoding="utf-8")
+        bot = {"url": self._telegram_url, "token": str(token_file), "chat": str(USER_ID)}
+        for key, value in bot.items():
+            self.server.run("config", "set", f"telegram.{key}", value)
+        self._add_agent(self.server, "host")
+        self._store_password(self.server)
+        self._type(self.laptop, "member", "admit", "host")
         self.server.run("tick")
         self.laptop.start_service()
         self.server.start_service()
 
-    def show_report(self) -> str:
-        """Run the clerk's routine, and return its report."""
-        self._narrator.tell("1. A routine reports. It runs daily, but we do not wait for that.")
-        self._type(self.server, "agent", "run", "clerk", "report")
-        return self._read_mail(str(BROKEN_ORDER["issue"]))
+    def show_mail(self) -> None:
+        """Let a guest's mail arrive, and wait until the reply is held."""
+        self._narrator.tell("1. An agent answers your mailbox. Its reply waits for you.")
+        self._mailbox.deliver(_GUEST, "A week in May", "Is the flat free from 8 to 15 May?")
+        self._narrator.show_fact(f"A mail from {_GUEST} arrives.")
+        self._read_phone("Edit")
+        _require(not self._mailbox.sent, "no mail to leave", self._mailbox.sent)
 
-    def show_approval(self) -> None:
-        """Ask for a refund, and approve it once it is held."""
-        self._narrator.tell("2. A refund waits for your approval.")
-        request = f"Refund order {BROKEN_ORDER['id']}."
-        self._type(self.laptop, "send", "clerk", request, "--kind", "question")
-        _wait_for(lambda: self._shop.refunds or self.laptop.query("approve"), "a refund")
-        listing = self._type(self.laptop, "approve", excerpt=rf"\S.*|{_QUOTED_LINES}")
-        self._count_refunds(0)
-        self._type(self.laptop, "approve", listing.split()[0])
-        _wait_for(self._shop.is_stalling.is_set, "the clerk's next call")
-        self._count_refunds(1)
+    def show_correction(self) -> str:
+        """Correct the reply on the phone, and return the text that the guest gets."""
+        self._narrator.tell("2. You correct it on your phone.")
+        self._press("Edit")
+        self._read_phone("text", is_shown=False)
+        self._press("text")
+        self._read_phone("Go back", is_shown=False)
+        self._write(CORRECTED_REPLY)
+        self._read_phone("Approve", is_shown=False)
+        self._press("Approve")
+        self._read_phone("corrected: text")
+        [mail] = _wait_for(lambda: self._mailbox.sent, "the reply")
+        text: str = mail.get_content().strip()
+        _require((mail["To"], text) == (_GUEST, CORRECTED_REPLY), "the corrected reply", text)
+        self._narrator.show_fact(f"The guest gets: {text}")
+        return text
+
+    def show_rule(self) -> None:
+        """Ask for a refund that the rule covers, and for one that it does not."""
+        self._narrator.tell(
+            "3. A rule lets small things through: five refunds a day, up to 20 euros."
+        )
+        self._write("Refund 10 euros for booking 41.")
+        self._read_phone("receipt R-")
+        self._write("Refund 240 euros for booking 42.")
+        self._read_phone("Approve")
+        self._check_refunds(10)
+
+    def show_board(self) -> list[str]:
+        """List the open requests on the laptop, and return their titles."""
+        self._narrator.tell("4. The board shows what is open, on each of your machines.")
+
+        def find_requests() -> list[str]:
+            rows = self.laptop.query("request", "list")
+            is_settled = [row["state"] for row in rows] == ["waiting"] * 2
+            return [row["title"] for row in rows] if is_settled else []
+
+        titles = _wait_for(find_requests, "two waiting requests")
+        self._type(self.laptop, "request", "list", excerpt=r"\w{8} .*| .+")
+        return titles
 
     def show_kill(self) -> str:
-        """Kill the turn that has paid, and return the answer of its repeat."""
-        self.server.power_off()
+        """Approve the large refund, kill the turn that has paid, and return its repeat's answer."""
         self._narrator.tell(
-            "3. A killed turn does not repeat it. We have just killed the server's processes, "
-            "before the clerk could note the refund. Its script starts over and makes the same "
+            "5. A crash does not pay twice. You approve the refund, and we kill the server's "
+            "processes before the host can note it. Its script starts over and makes the same "
             "call, but gets the recorded reply."
         )
+        self._press("Approve")
+        _wait_for(self.payments.is_stalling.is_set, "the host's next call")
+        self.server.power_off()
+        self.payments.may_reply.set()
         self._narrator.show_command(self.server, "run &")
         self.server.start_service()
-        answer = self._read_mail("receipt R-")
+        answer = self._read_phone("receipt R-")
         outcomes = _list_outcomes(self.server)
         _require(outcomes.count("failed") == 1, "one killed turn", outcomes)
-        self._type(
-            self.server,
-            "agent",
-            "log",
-            "clerk",
-            excerpt=r"turn [34] .*|  (error|- not repeated):.*",
-        )
-        self._count_refunds(1)
-        return answer
+        self._check_refunds(10, 240)
+        return next(line for line in answer.splitlines() if "receipt R-" in line)
 
     def show_move(self, note: str) -> str:
-        """Destroy the server, move the clerk, and return its answer, which must have the `note`."""
-        outcomes = _list_outcomes(self.server)
-        _wait_for(lambda: _list_outcomes(self.laptop) == outcomes, "the clerk's copy")
+        """Destroy the server, move the host, and return its answer, which must have the `note`."""
+        _wait_for(
+            lambda: _list_outcomes(self.laptop) == _list_outcomes(self.server), "the host's copy"
+        )
         self.server.power_off()
         delete_tree(str(self.server.directory))
         self._narrator.tell(
-            "4. An agent moves off a dead machine. We have killed the server again, and deleted "
-            "its files. The laptop has a copy of the clerk, without its secret."
+            "6. An agent moves off a dead machine. We have killed the server again, and deleted "
+            "its files. The laptop has a copy of the host, without its password."
         )
         self._type(self.laptop, "member", "revoke", "server")
-        moved = ("agent", "move", "clerk", "clerk", "--yes")
-        self._type(self.laptop, *moved, excerpt="clerk .*")
-        self._store_token(self.laptop)
-        answer = self._ask(self.laptop, "clerk", "What did you refund?", note)
-        self._count_refunds(1)
+        self._type(self.laptop, "agent", "move", "host", "host", "--yes", excerpt="host .*")
+        self._store_password(self.laptop)
+        answer = self._ask(self.laptop, "host", "What did you refund last?", note)
+        self._check_refunds(10, 240)
         return answer
 
     def show_link(self) -> str:
         """Pass a lesson to another cluster, and return the answer of the agent there."""
-        self._narrator.tell(
-            "5. A lesson crosses a link. The depot is another team, with its own keys."
-        )
-        _create_cluster(self.depot, "depot")
-        self._add_agent(self.depot, "packer")
-        self.depot.start_service()
+        self._narrator.tell("7. A lesson reaches the cleaning firm, a team with its own keys.")
+        _create_cluster(self.firm, "firm")
+        self._add_agent(self.firm, "cleaner")
+        self.firm.start_service()
         folder = "../between"
-        invitation = self._type(self.depot, "member", "invite", "shop", "--link", "--via", folder)
+        invitation = self._type(self.firm, "member", "invite", "flat", "--link", "--via", folder)
         code = invitation.partition("--code")[2].split()[0]
         self._type(self.laptop, "network", "link", "add", folder, "--export", "--code", code)
-        self._type(self.laptop, "send", "clerk", f"Lesson: {LESSON}")
+        self._type(self.laptop, "send", "host", f"Lesson: {LESSON}")
 
         def find_lesson() -> object:
-            self.depot.run("tick")
-            return self.depot.query("knowledge", "search", LESSON)["hits"]
+            self.firm.run("tick")
+            return self.firm.query("knowledge", "search", LESSON)["hits"]
 
-        _wait_for(find_lesson, "the lesson at the depot")
-        expected = f"{LESSON} (from clerk@shop)"
-        return self._ask(self.depot, "packer", "How do we pack a teapot?", expected)
+        _wait_for(find_lesson, "the lesson at the firm")
+        expected = f"{LESSON} (from host@flat)"
+        return self._ask(self.firm, "cleaner", "The key safe sticks in frost.", expected)
 
     def _add_agent(self, machine: Machine, name: str) -> None:
         directory = machine.directory / name
         shutil.copytree(AGENTS_FOLDER / name, directory, copy_function=shutil.copyfile)
         definition = directory / "agent.toml"
-        text = definition.read_text(encoding="utf-8").replace("SHOP_URL", self._shop.url)
+        text = definition.read_text(encoding="utf-8")
+        for placeholder, url in self._urls.items():
+            text = text.replace(placeholder, url)
         definition.write_text(text, encoding="utf-8")
         self._type(machine, "agent", "add", name, name, "--yes")
 
-    def _store_token(self, machine: Machine) -> None:
-        (machine.directory / "token").write_text(TOKEN, encoding="utf-8")
-        self._type(machine, "agent", "secret", "clerk", "SHOP_TOKEN", "--file", "token")
+    def _store_password(self, machine: Machine) -> None:
+        (machine.directory / "password").write_text(_SECRET, encoding="utf-8")
+        self._type(machine, "agent", "secret", "host", "PASSWORD", "--file", "password")
 
-    def _count_refunds(self, expected: int) -> None:
-        count = len(self._shop.refunds)
-        _require(count == expected, f"the shop's count of refunds to be {expected}", count)
-        self._narrator.show_fact(f"Refunds that the shop's API has received: {count}")
-
-    def _read_mail(self, part: str) -> str:
-        """Wait for a message to the owner that contains `part`, show it, and return its text."""
-        message, *_ = _wait_for(
-            lambda: [row for row in self.laptop.query("inbox") if part in row["text"]],
-            "the clerk's message",
+    def _check_refunds(self, *expected: int) -> None:
+        refunds = self.payments.refunds
+        _require(refunds == [*expected], f"refunds of {[*expected]} euros", refunds)
+        self._narrator.show_fact(
+            f"Euros that the service has paid: {' + '.join(map(str, refunds))}"
         )
-        self._type(self.laptop, "inbox", "--mark-read", excerpt=_QUOTED_LINES)
-        return str(message["text"])
+
+    def _write(self, text: str) -> None:
+        self._narrator.show_phone_input(text)
+        self._phone.type(text)
+
+    def _press(self, label: str) -> None:
+        self._narrator.show_phone_input(f"[{label}]")
+        self._phone.press(label)
+
+    def _read_phone(self, part: str, *, is_shown: bool = True) -> str:
+        """Wait for a new message with a text or a button, and return the new messages' text."""
+
+        def find_messages() -> list[ChatMessage]:
+            messages = self._phone.messages[self._read_count :]
+            has_part = any(part in each.text or part in each.buttons for each in messages)
+            return messages if has_part else []
+
+        messages = _wait_for(find_messages, f"a message with {part!r}")
+        self._read_count += len(messages)
+        for message in messages if is_shown else ():
+            self._narrator.show_phone_message(message)
+        return "\n".join(message.text for message in messages)
 
     def _ask(self, machine: Machine, name: str, question: str, expected: str) -> str:
         output = self._type(
@@ -181,7 +255,7 @@ def _create_cluster(machine: Machine, name: str) -> None:
 
 
 def _list_outcomes(machine: Machine) -> list[str]:
-    return [turn["outcome"] for turn in machine.query("agent", "log", "clerk")]
+    return [turn["outcome"] for turn in machine.query("agent", "log", "host")]
 
 
 def _wait_for(find: Callable[[], _T], subject: str) -> _T:

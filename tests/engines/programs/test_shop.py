@@ -1,4 +1,4 @@
-"""The README's shop with only the core: real Claude Code in the real sandbox, and a phone."""
+"""The team `shop` with only the core: real Claude Code in the real sandbox, and a phone."""
 
 from __future__ import annotations
 

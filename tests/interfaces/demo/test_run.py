@@ -25,13 +25,13 @@ from tests.support.processes import ChildProcess
 
 
 def list_processes(folder: Path) -> list[int]:
-    homes = [str(folder / machine / "home") for machine in ("laptop", "server", "depot")]
+    homes = [str(folder / machine / "home") for machine in ("laptop", "server", "firm")]
     return [pid for home in homes for pid in find_processes_by_variable("PEER_HOME", home)]
 
 
 @pytest.mark.integration
 @pytest.mark.posix
-def test_demo_refunds_once_despite_a_kill_and_a_move(tmp_path: Path) -> None:
+def test_demo_sends_the_corrected_reply_and_refunds_once_despite_a_kill(tmp_path: Path) -> None:
     user = tmp_path / "user"
     user.mkdir()
     (user / ".gitconfig").write_text("[commit]\ngpgsign = true\n[gpg]\nprogram = false\n")
@@ -55,30 +55,31 @@ def test_demo_refunds_once_despite_a_kill_and_a_move(tmp_path: Path) -> None:
     summary = json.loads(result.stdout)
     assert list_processes(folder) == []
     assert read_all_files(user) == files_before
-    assert summary["refunds"] == 1
-    assert "95 euros" in summary["report"]
-    assert "R-1" in summary["answer"]
+    assert summary["reply"] == scenes.CORRECTED_REPLY
+    assert summary["refunds"] == [10, 240]
+    assert len(summary["board"]) == 2
+    assert "R-2" in summary["answer"]
     assert summary["memory"] == summary["answer"]
     assert not (folder / "server").exists()
-    assert "clerk@shop" in summary["lesson"]
+    assert "host@flat" in summary["lesson"]
     lines = result.stderr.splitlines()
     assert max(len(line) for line in lines if str(tmp_path) not in line) <= WIDTH
     assert lines[-1].strip() == summary["dashboard"]
     dashboard = shlex.split(summary["dashboard"])
-    turns = peer("agent", "log", "clerk", "--json", *dashboard[dashboard.index("web") + 1 :]).json
+    turns = peer("agent", "log", "host", "--json", *dashboard[dashboard.index("web") + 1 :]).json
     assert [turn["outcome"] for turn in turns].count("failed") == 1
 
 
 @pytest.mark.slow
-def test_demo_fails_and_ends_its_processes_if_the_refund_is_not_held(
+def test_demo_fails_and_ends_its_processes_if_the_agent_pays_too_much(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     agents = tmp_path_factory.mktemp("careless") / "agents"
     shutil.copytree(scenes.AGENTS_FOLDER, agents)
-    with (agents / "clerk/agent.toml").open("a") as definition:
-        definition.write('allow = ["POST /refunds"]\n')
+    script = agents / "host/agent.py"
+    script.write_text(script.read_text().replace('"euros": euros', '"euros": euros + 1'))
     monkeypatch.setattr(scenes, "AGENTS_FOLDER", agents)
-    with pytest.raises(SomaError, match="count of refunds"):
+    with pytest.raises(SomaError, match="expected refunds of"):
         run.run_demo(str(tmp_path), lambda line: None)
     assert list_processes(tmp_path) == []
 
@@ -94,7 +95,7 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process_and_no_file(
     peer = PeerCli(tmp_path, {"TMPDIR": str(temporary)})
     command = peer.build_argv("demo")
     with ChildProcess(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
-        assert any("peer agent run" in line for line in demo.stdout or ())
+        assert any("A mail from" in line for line in demo.stdout or ())
         [server] = temporary.glob("*/server")
         wait_until(lambda: any(server.glob("home/peers/*/turns/1")))
         demo.send_signal(signal_number)

@@ -1,4 +1,4 @@
-"""A depot's packer, which knows nothing but the insights in its briefing."""
+"""A cleaning firm's agent, which knows nothing but the insights in its briefing."""
 
 from peer import Turn
 
