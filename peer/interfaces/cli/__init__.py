@@ -71,7 +71,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     "Extensions": {},
     "More": {
         "demo": "Watch a shop's agent at work; needs no account",
-        "simulate": "Run your Python agents on a simulated clock",
+        "simulate": "Test your agents on a simulated clock",
     },
 }
 _PAIRED_COMMANDS = ("join", "restore", "resume", "tick", "uninstall")  # In their partner's line.
