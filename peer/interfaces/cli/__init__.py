@@ -70,7 +70,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     },
     "Extensions": {},
     "More": {
-        "demo": "Watch a shop's agent at work; needs no account",
+        "demo": "Watch an agent answer mail; needs no account",
         "simulate": "Test your agents on a simulated clock",
     },
 }
