@@ -18,6 +18,7 @@ from peer.agents.definition.document import uses_model
 from peer.agents.definition.paths import check_teammates, load_other_agents
 from peer.agents.hosting import AgentPlan, plan_agent
 from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
 from peer.home.secret_files import load_connection_secrets
 from peer.home.text import truncate
 from soma_protocol import names
@@ -132,3 +133,13 @@ def list_missing_secrets(plans: Sequence[AgentPlan]) -> list[MissingSecret]:
             destinations = tuple(sorted({describe_recipient(user, key) for user in users}))
             groups.setdefault((key, destinations), []).append(plan)
     return [MissingSecret(*identity, group) for identity, group in groups.items()]
+
+
+def list_team_risks(directory: str, plans: Sequence[AgentPlan]) -> Iterator[str]:
+    """Yield a warning if new agents would keep their notes in a clone."""
+    is_new = any(plan.previous is None for plan in plans)
+    if is_new and (repository := find_repository(directory)):
+        yield (
+            f"the agents write private notes into the git repository {repository.root}, where git "
+            "can publish or delete them; to avoid that, copy the team elsewhere and add the copy"
+        )

@@ -1,9 +1,9 @@
-"""The OAuth logins of `peer agent add` and `secret`."""
+"""The prompts for secrets and the OAuth logins of `peer agent add` and `secret`."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from threading import Thread
 
@@ -15,6 +15,7 @@ from peer.agents.connections.secrets import load_secret, save_secret
 from peer.agents.definition.config import Connection
 from peer.agents.definition.oauth import get_redirect_uri
 from peer.agents.hosting import AgentPlan, open_agent
+from peer.agents.teams import list_missing_secrets
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli.confirmation import ask_secret, warn_if_unmaskable
 from peer.interfaces.formatting import output
@@ -22,6 +23,24 @@ from peer.platform.pasted_lines import LineReader, allow_long_lines
 from peer.platform.terminal import is_terminal
 from peer.platform.web import open_browser
 from soma_protocol.errors import SomaError
+
+
+def ask_missing_secrets(host: LocalPeer, plans: Sequence[AgentPlan]) -> None:
+    """Ask for the secrets that stored agents lack, if there is a terminal, and store them."""
+    for key, destinations, users in list_missing_secrets(plans) if is_terminal(sys.stdin) else ():
+        names = " and ".join(plan.name for plan in users)
+        purpose = f"{key} of {names} goes to the server {' and the server '.join(destinations)}"
+        output.print_note(output.sanitize_line(purpose))
+        if not (value := ask_secret(f"Paste {key}, or press Enter to skip", None, may_skip=True)):
+            continue
+        warn_if_unmaskable(names, value)
+        for plan in users:
+            agent = open_agent(host, plan.folder)
+            with closing(agent.home):
+                save_secret(agent, key, value)
+                for connection in plan.config.connections:
+                    if key in connection.secret_keys:
+                        clear_problem(agent, connection.name)
 
 
 def ask_missing_logins(host: LocalPeer, plan: AgentPlan, *, yes: bool) -> list[str]:

@@ -37,7 +37,7 @@ def engines(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def confirm(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Pretend that there is a terminal, and return the stand-in for its confirmations."""
-    for module in ("confirmation", "teams"):
+    for module in ("confirmation", "logins"):
         monkeypatch.setattr(f"peer.interfaces.cli.{module}.is_terminal", lambda _: True)
     monkeypatch.setattr("click.confirm", mock := Mock(return_value=True))
     return mock
@@ -158,6 +158,18 @@ def test_secret_is_asked_once_for_each_destination(
     for name, expected in {"one": TOKEN, "two": TOKEN, "zero": None}.items():
         with laptop.open(name) as agent:
             assert load_secret(agent, "TOKEN") == expected
+
+
+def test_single_agent_is_asked_for_its_secret_too(
+    laptop: Machine, confirm: Mock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_team(laptop, one=connect("a.example"))
+    monkeypatch.setattr("click.prompt", prompt := Mock(return_value=TOKEN))
+    laptop("agent", "add", "one", str(laptop.base / "team/one"), "--yes")
+    prompt.assert_not_called()
+    laptop("agent", "add", "one")
+    with laptop.open("one") as agent:
+        assert load_secret(agent, "TOKEN") == TOKEN
 
 
 @pytest.mark.usefixtures("engines")

@@ -19,7 +19,7 @@ from peer.agents.definition.oauth import describe_missing_login
 from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
 from peer.agents.plan_description import describe_plan, list_plan_risks
 from peer.agents.snapshots.tracking import list_snapshot_gaps
-from peer.agents.teams import plan_team, read_team
+from peer.agents.teams import list_team_risks, plan_team, read_team
 from peer.agents.turns.causes import get_text
 from peer.agents.workspace.omissions import list_omissions
 from peer.engines.environment import record_user_environment
@@ -30,10 +30,9 @@ from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.hosts import open_host, open_steward
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.logins import ask_missing_logins
+from peer.interfaces.cli.logins import ask_missing_logins, ask_missing_secrets
 from peer.interfaces.cli.mcp_servers import ServerImport, finish_servers
 from peer.interfaces.cli.signing import passphrase_option
-from peer.interfaces.cli.teams import ask_missing_secrets, list_team_risks
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.agents import AddedAgent, add_agent, add_team, remove_agent
 from peer.interfaces.parameters import parse_name
@@ -178,6 +177,8 @@ def add_command(
     signing = None if plan.is_admitted else open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
+    if not (yes or invocation.json or imported.chosen):  # An import brings its own secrets.
+        ask_missing_secrets(host, [plan])
     value = _finish_agent(plan, added, imported, yes=yes)
     output.print_committed(invocation, value, lambda: _format_added([(plan, added)]))
 
