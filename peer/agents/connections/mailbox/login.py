@@ -135,6 +135,9 @@ def explain_failure(server: MailServer, login: MailLogin, error: Exception) -> N
     if isinstance(cause, ssl.SSLCertVerificationError):
         problem = f"has a certificate that is not trusted ({cause.verify_message})"
         remedy = f"use the certificate's host name in `{key}`, or name its issuer in SSL_CERT_FILE"
+    elif isinstance(cause, ssl.SSLError) and "ALERT" in str(cause.reason):
+        problem = f"has refused the TLS handshake ({cause.reason})"
+        remedy = "check the server's TLS settings, or ask its provider"
     elif isinstance(cause, ssl.SSLError) and server.has_implicit_tls:
         problem = "does not start with TLS"
         remedy = f"in `{key}`, use {key}:// for this port, or the port {_DEFAULT_PORTS[key + 's']}"

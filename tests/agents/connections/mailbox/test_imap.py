@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 import threading
 import time
 from collections.abc import Iterator
@@ -13,7 +14,12 @@ import pytest
 
 from peer.agents.connections.mailbox import imap_client
 from peer.agents.connections.mailbox.imap import FolderState, ImapSession
-from peer.agents.connections.mailbox.login import LoginRejectedError, MailLogin, MailServer
+from peer.agents.connections.mailbox.login import (
+    LoginRejectedError,
+    MailLogin,
+    MailServer,
+    explain_failure,
+)
 from peer.agents.connections.transport import NoReplyError, NotSentError
 from soma_protocol.errors import NotFoundError, UsageError
 from tests.support.mail_servers import ADDRESS, PASSWORD, MailServers
@@ -110,6 +116,17 @@ def test_unusable_server_names_the_key_to_correct(servers, monkeypatch):
         with pytest.raises(NotSentError, match="`imap`") as failure:
             ImapSession(url, LOGIN)
         assert type(failure.value) is NotSentError
+
+
+@pytest.mark.parametrize(
+    ("reason", "suggests_starttls"),
+    [("WRONG_VERSION_NUMBER", True), ("TLSV1_ALERT_INTERNAL_ERROR", False)],
+)
+def test_server_that_answers_in_tls_is_not_mistaken_for_a_plain_one(reason, suggests_starttls):
+    error = ssl.SSLError()
+    error.reason = reason
+    failure = explain_failure(MailServer("imap", "127.0.0.1", 993, True), LOGIN, error)
+    assert ("imap://" in failure.remedy) == suggests_starttls
 
 
 def test_only_a_server_on_this_machine_may_lack_tls(tmp_path, monkeypatch):
