@@ -14,7 +14,8 @@ MAX_REPLY_CHARS = 40_000  # For a model. Claude Code refuses a result of over 25
 CORRECTION_NOTICE = "The approver has corrected the call, and approved only this form of it:"
 WAIT_ADVICE = (
     "do not make it again in any form. Do what does not depend on it, and end your turn; you"
-    " continue with its result. Until then, say that it waits, not that it is done"
+    " continue with its result. Do not say that it is done. Your owner is shown the call, so tell"
+    " only another requester that it waits"
 )
 
 
