@@ -816,6 +816,7 @@ class Item:
     hash: str = field(repr=False)
 
 
+MAX_AUTO_DEPTH = 4  # An item of this `depth` gets no automatic reply (AUTO-4).
 _HEAD_DEFAULTS = {"auto": False, "depth": 0, "priority": 2, "attachments": []}
 
 

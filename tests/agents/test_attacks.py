@@ -39,6 +39,23 @@ def test_peer_that_the_user_mutes_is_muted_for_present_and_later_agents(laptop: 
     assert laptop.list_trusted("late", "server") == ["server"]
 
 
+def test_guest_learns_at_once_that_an_agent_does_not_take_its_question(laptop: Machine) -> None:
+    """CAUSE-25."""
+    guest = laptop.invite("guest")
+    laptop.add_agent("clerk")
+    guest("tick")
+    sent = guest("send", "clerk", "Price?", "--kind", "question", "--json").json
+    assert sent["not_woken"] == [{"to": "clerk", "reason": "unnamed"}]
+    guest("send", "clerk", "Hello.")
+    for _ in range(2):
+        laptop("tick", "--as", "clerk")
+    guest("tick")
+    [notice] = guest("inbox", "--json").json
+    assert (notice["re"], notice["auto"]) == (sent["ids"][0], True)
+    assert guest("request", "show", sent["ids"][0], "--json").json["state"] == "failed"
+    assert laptop("agent", "log", "clerk", "--json").json == []
+
+
 def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine) -> None:
     """CAUSE-1."""
     guest = laptop.invite("guest")

@@ -22,9 +22,10 @@ from peer.home.storage import state_keys, statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, one_line
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWNERS, Action, build_classifier, find_allowed_ids
+from peer.trust.governance.charter_rules import is_within_auto_send_limit
+from peer.trust.policy import OWNERS, Action, Party, build_classifier, find_allowed_ids
 from soma_protocol import canonical
-from soma_protocol.messages import Completion, ItemHead
+from soma_protocol.messages import MAX_AUTO_DEPTH, Completion, ItemHead, Note
 from soma_protocol.page import ALL
 
 MESSAGE_KINDS = ("note", "question", "answer", "alert")
@@ -301,9 +302,27 @@ def _collect_items(peer: LocalPeer) -> None:
                 _collect_item(peer, message)
             elif message.id in unaccepted_ids:
                 _collect_unaccepted(peer, message)
+            elif _is_question_of_guest(peer, message):
+                _refuse_question(peer, message)
             elif message.is_local and message.agent and message.kind in awaited_kinds:
                 outcomes.await_outcome(peer, awaited_kinds[message.kind], message.id)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
+
+
+def _is_question_of_guest(peer: LocalPeer, message: StoredMessage) -> bool:
+    if (message.kind, message.audience) != ("question", peer.address) or message.auto:
+        return False
+    return build_classifier(peer).classify_sender(message, Action.WAKE) is Party.GUEST
+
+
+def _refuse_question(peer: LocalPeer, question: StoredMessage) -> None:
+    """End a guest's wait for an answer that no turn will give (CAUSE-25)."""
+    if question.depth < MAX_AUTO_DEPTH and is_within_auto_send_limit(peer, question.author):
+        text = (
+            f"{peer.name} has not read this. Ask its owner to name you in its `people`, and then "
+            "send it again."
+        )
+        succession.queue_reply(peer, question, Note(text=text))
 
 
 def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:

@@ -54,7 +54,8 @@ class NotWoken(JsonModel):
 
     Attributes:
         to: The recipient's short name.
-        reason: A code of `peer.bus.mail.wake_reasons`, or `paused` or `unaccepted` for an agent.
+        reason: A code of `peer.bus.mail.wake_reasons`, or for an agent `paused`,
+            `unaccepted` or `unnamed`.
         detail: The reason that a paused agent gives. The JSON omits it if it is empty.
     """
 
@@ -74,6 +75,11 @@ class NotWoken(JsonModel):
             return (
                 f"{self.to} gets your messages only once its owner has approved that;\n"
                 "the message waits for that decision, and you are told of a refusal"
+            )
+        if self.reason == "unnamed":
+            return (
+                f"{self.to} does not read this, and its owner is not shown it;\n"
+                "ask the owner to name you in its `people`, and then send it again"
             )
         if self.reason == "no-session":  # A session may have opened since the last heartbeat.
             return (
@@ -121,7 +127,10 @@ def _is_unaccepted(peer: LocalPeer, name: str) -> bool:
 def explain_recipient(peer: LocalPeer, name: str, to_session: str) -> NotWoken | None:
     """Return the result of `predict_reason`, which has the same arguments, with any detail."""
     reason = predict_reason(peer, name, to_session)
-    if reason is None and get_authorization(peer).get_host(name):
+    is_agent = bool(get_authorization(peer).get_host(name))
+    if reason == "untrusted" and is_agent:
+        return NotWoken(name, "unnamed")
+    if reason is None and is_agent:
         status = _read_agent_status(peer, name)
         if status.get("state") == "paused":
             detail = one_line(str(status.get("reason", "")), limits.line_chars_max)

@@ -40,6 +40,7 @@ from soma_protocol.effect import (
 from soma_protocol.handler import Received, is_direct_question
 from soma_protocol.messages import (
     BODY_TYPES_BY_KIND,
+    MAX_AUTO_DEPTH,
     Answer,
     Body,
     Item,
@@ -48,8 +49,6 @@ from soma_protocol.messages import (
 )
 from soma_protocol.page import ALL
 from soma_protocol.remote_text import RemoteText
-
-MAX_AUTO_DEPTH = 4
 
 
 def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) -> list[str]:

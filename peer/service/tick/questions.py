@@ -37,7 +37,6 @@ from peer.knowledge.questions.linked import is_from_below
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.service.tick import question_schedule
-from peer.service.tick.effects import MAX_AUTO_DEPTH
 from peer.service.tick.linked_questions import LinkedFollowUp
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
@@ -46,7 +45,7 @@ from peer.trust.governance.secret_screening import screen_body
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
-from soma_protocol.messages import Answer, Body, Insight, Note, Research
+from soma_protocol.messages import MAX_AUTO_DEPTH, Answer, Body, Insight, Note, Research
 from soma_protocol.page import ALL
 
 MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from peer import Peer
 from peer.agents.connections.actions import attach_journal
 from peer.agents.runner import lifecycle
 from peer.agents.turns import causes
@@ -14,6 +15,7 @@ from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import Cause
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.home.storage import state_keys
+from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from peer.trust.governance.muting import set_muted
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import Alert, Answer, Body, Completion, Note, Question
@@ -68,6 +70,18 @@ def test_item_becomes_a_cause_by_its_author_audience_and_kind(
     office.receive(author, body, to, **options)
     assert list_causes(office) == ([expected] if expected else [])
     assert not any(cause.depth for cause in homes.list_unhandled_causes(office.agent))
+
+
+def test_refusals_of_a_guests_questions_keep_to_the_hourly_limit(office: Office) -> None:
+    """CAUSE-25, AUTO-5."""
+    for _ in range(MAX_AUTO_SENDS_PER_HOUR + 2):
+        office.network.send("eve", "clerk", QUESTION)
+    office.tick()
+    office.tick()
+    office.network.tick("eve")
+    assert (
+        len(Peer.from_local(office.network.peers["eve"]).inbox(limit=99)) == MAX_AUTO_SENDS_PER_HOUR
+    )
 
 
 def test_items_of_one_tick_are_scanned_in_order_and_only_once(office: Office, monkeypatch) -> None:

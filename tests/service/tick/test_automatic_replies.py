@@ -9,12 +9,11 @@ from typing import Any
 import pytest
 
 from peer.service.tick import routing
-from peer.service.tick.effects import MAX_AUTO_DEPTH
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import canonical
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.handler import HandlerView, Received
-from soma_protocol.messages import Answer, Dispute, Insight, Note, Question
+from soma_protocol.messages import MAX_AUTO_DEPTH, Answer, Dispute, Insight, Note, Question
 from tests.support import homes
 from tests.support.network import CLUSTER, FIVE_PEERS, Network, make_insight, make_trusting_network
 

@@ -221,6 +221,7 @@ def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> I
         return
     if issued.coordinator is None:
         yield f"{name} will be a guest: it can write to you, but only reply to your agents."
+        yield "To let it ask an agent, name it in `people` in that agent's agent.toml."
     else:
         group_name = f"in the squad {squad} with you" if squad else "one of your machines"
         yield f"{name} will be {group_name}: your agents act on its messages."
