@@ -125,13 +125,16 @@ def mask_files(agent: LocalPeer, reply: Reply) -> Reply:
     """Mask the files of a reply, and add a notice about each one that this changes or withholds.
 
     A mask is as long as its secret, because many formats have offsets. It cannot be put into
-    compressed data, so a file that has a stored secret there is withheld.
+    compressed data, so a file that has a stored secret there is withheld. All files share one limit
+    on that data, because a small mail can have a hundred that each expand to it.
     """
     values = [*load_connection_secrets(agent.folder).values()] if reply.files else []
     files, notices = [], [*reply.notices]
+    free_bytes = MAX_FILE_BYTES
     for file in reply.files:
         name, data = mask_text(agent, file.name), _mask_bytes(values, file.data)
-        inflated = _inflate_parts(data).decode("latin-1") if values else ""
+        inflated = _inflate_parts(data, free_bytes).decode("latin-1") if values else ""
+        free_bytes -= len(inflated)
         if any(
             any(_locate(value, inflated)) for value in values if len(value) >= MIN_DISTINCT_CHARS
         ):
@@ -156,13 +159,13 @@ def _mask_bytes(values: Sequence[str], data: bytes) -> bytes:
     return bytes(masked)
 
 
-def _inflate_parts(data: bytes) -> bytes:
-    """Return the first `MAX_FILE_BYTES` of all that a file has in compressed form."""
+def _inflate_parts(data: bytes, max_bytes: int) -> bytes:
+    """Return about the first `max_bytes` of all that a file has in compressed form."""
     inflated = bytearray()
     position = 0
     pattern = re.compile(_COMPRESSED, re.DOTALL)
     for _ in range(_MAX_COMPRESSED_PARTS):
-        if len(inflated) >= MAX_FILE_BYTES or not (match := pattern.search(data, position)):
+        if len(inflated) >= max_bytes or not (match := pattern.search(data, position)):
             break
         position, window = match.end(), zlib.MAX_WBITS
         if lengths := match["lengths"]:  # Those of the entry's name and of its extra field.
@@ -174,7 +177,7 @@ def _inflate_parts(data: bytes) -> bytes:
             position, window = match.start(), window | 16
         stream = zlib.decompressobj(window)
         try:
-            while not stream.eof and position < len(data) and len(inflated) < MAX_FILE_BYTES:
+            while not stream.eof and position < len(data) and len(inflated) < max_bytes:
                 chunk = data[position : position + _INFLATE_STEP_BYTES]
                 inflated += stream.decompress(chunk)
                 position += len(chunk) - len(stream.unused_data)
@@ -215,19 +218,20 @@ def _locate(value: str, text: str) -> Iterator[tuple[int, int]]:
             word = rf"(?<![^\W_]){_build_pattern(value)}(?![^\W_])"
             yield from (match.span() for match in re.finditer(word, text))
         return
-    yield from _locate_forms(value, text)
+    forms = _list_forms(value)
+    yield from _locate_forms(forms, text)
     # These words survive any escaping of the rest. Unrelated signed tokens share a JWT's header.
     for word in re.findall(_RANDOM_WORD, re.sub(r"^eyJ[\w-]+\.(?=[\w-]*\.)", "", value)):
         if word in text:
             yield from (match.span() for match in re.finditer(word, text))
     for block in re.finditer(_WRAPPED_BLOCK, text):
-        if any(_locate_forms(value, re.sub(_LINE_BREAK, "", block[0]))):
+        if any(_locate_forms(forms, re.sub(_LINE_BREAK, "", block[0]))):
             yield block.span()
 
 
-def _locate_forms(value: str, text: str) -> Iterator[tuple[int, int]]:
+def _locate_forms(forms: Sequence[tuple[str, str]], text: str) -> Iterator[tuple[int, int]]:
     lowered = text.lower()
-    for form, longest_word in _list_forms(value):
+    for form, longest_word in forms:
         if longest_word in lowered:  # Compiling the pattern of a long token is slow.
             matches = re.finditer(_build_pattern(form), text, re.IGNORECASE)
             yield from (match.span() for match in matches)

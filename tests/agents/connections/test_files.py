@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -346,6 +347,16 @@ def test_file_with_a_compressed_secret_is_withheld(
     assert isinstance(shop.call("GET", "/a"), CallError)
     reply = shop.call("POST", "/a")
     assert (reply, reply.files, len(reply.notices)) == ("", (), 1)
+
+
+def test_files_of_one_reply_share_the_limit_on_decompression(shop: Shop, monkeypatch) -> None:
+    """CALL-43."""
+    monkeypatch.setattr("peer.agents.connections.secrets.MAX_FILE_BYTES", 100_000)
+    inflate = Mock(wraps=zlib.decompressobj)
+    monkeypatch.setattr(zlib, "decompressobj", inflate)
+    bomb = ReplyFile("a.gz", gzip.compress(bytes(60_000)))
+    assert len(mask_files(shop.agent, Reply("", files=[bomb] * 100)).files) == 100
+    assert inflate.call_count == 2
 
 
 def test_no_value_is_masked_for_its_name_alone(shop: Shop) -> None:
