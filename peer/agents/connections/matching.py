@@ -110,7 +110,7 @@ def _list_violations(
 def _list_implied_fields(connection: Connection, call: Call) -> Sequence[str]:
     """Return the fields that a rule need not list. The answered mail decides a reply's `to`."""
     if not connection.imap:
-        return HARMLESS_HEADERS
+        return HARMLESS_HEADERS if connection.url else ()
     return ("id", "to") if call.method == "reply" else ("id",)
 
 

@@ -113,6 +113,16 @@ def test_condition_is_about_the_value_that_the_service_reads(
     assert passes(entry, make_call(body, f"/a{path}")) is is_passed
 
 
+def test_argument_of_a_tool_does_not_pass_for_a_harmless_header() -> None:
+    """CALL-32."""
+    server = Connection(name="shop", mcp_command=("shop",))
+    plain, other = (
+        Call("shop", "post", "", data) for data in ("{}", '{"header": {"Accept": "x"}}')
+    )
+    rules = [build_rule(server, call, NO_OPTIONS) for call in (plain, other)]
+    assert match_call(server, other, [], rules).rule == rules[1] != rules[0]
+
+
 def test_key_with_a_dot_does_not_pass_for_a_nested_field() -> None:
     """CALL-32."""
     entry = {"call": "POST /refunds", "fields": {"refund": {"amount": {"max": 5}}}}
