@@ -52,6 +52,8 @@ from peer.agents.connections.states import (
     describe_outcome,
     find_withdrawal_reason,
     format_call,
+    has_lost_rule,
+    hold_again,
     mark_unknown,
     may_retry,
     may_send,
@@ -232,6 +234,9 @@ class ConnectionClient:
             if find_withdrawal_reason(agent, call):
                 return
             if call.is_retrying and not may_retry(agent, call):
+                return
+            if has_lost_rule(agent, call):
+                hold_again(agent, call, "it was NOT sent, because its rule is revoked or changed")
                 return
             call = call._replace(approved_until=agent.clock.wall_ms() + DAY_MS)
             if problem:

@@ -113,7 +113,7 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     home.state.put(state_keys.DOUBT_UNTIL, until_ms)
     # The clock that dated the inputs may have been ahead.
     home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", until_ms)
-    home[RoutineStore].doubt_next_runs()
+    home[RoutineStore].doubt_next_runs(with_reminders=not has_all_calls)
     store = home[CallStore]
     store.revoke_unused_approvals()
     for call in store.list_open():

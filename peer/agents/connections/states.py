@@ -26,6 +26,7 @@ from peer.agents.connections.store import (
 )
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
+from peer.agents.definition.rules import hash_rule
 from peer.agents.journal.store import JournalStore
 from peer.agents.turns.outcomes import continue_requests
 from peer.agents.turns.states import TRANSITIONS, apply_event
@@ -194,6 +195,20 @@ def queue_mail(agent: LocalPeer, call: StoredCall, problem: str, delay_ms: int) 
     return save_call(agent, queued._replace(due_at=agent.clock.wall_ms() + delay_ms))
 
 
+def hold_again(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
+    """Ask for a new approval of a permitted call that has certainly not left."""
+    held = call._replace(state="held", reason=reason, send_count=0, sent_at=0, rule_hash="")
+    return save_call(agent, held._replace(is_approved=False, is_announced=False, approved_until=0))
+
+
+def has_lost_rule(agent: LocalPeer, call: StoredCall) -> bool:
+    """Return whether only a rule has permitted a call, and that is revoked or edited (CALL-36)."""
+    if not call.rule_hash or call.decided_by:
+        return False
+    connection = find_connection(agent, call.connection)
+    return connection is None or call.rule_hash not in map(hash_rule, connection.allow)
+
+
 def reset_problems(home: Home) -> None:
     """Forget the connections' problems and delays, after a repair. Requires a transaction."""
     for family in (state_keys.CONNECTION_PROBLEM, state_keys.MAIL_POLL_AT):
@@ -209,7 +224,7 @@ def may_retry(agent: LocalPeer, call: StoredCall) -> bool:
     connection = find_connection(agent, call.connection)
     is_recent = call.sent_at > 0 and 0 <= agent.clock.wall_ms() - call.sent_at < RETRY_PERIOD_MS
     is_safe = connection is not None and connection.idempotent and is_recent
-    return is_safe and not find_withdrawal_reason(agent, call)
+    return is_safe and not (has_lost_rule(agent, call) or find_withdrawal_reason(agent, call))
 
 
 def find_withdrawal_reason(agent: LocalPeer, call: StoredCall) -> str:

@@ -150,10 +150,13 @@ class RoutineStore(Store):
         assignments = ", ".join(f'"{column}" = ?' for column in columns)
         self._db.write(f"UPDATE routine SET {assignments} WHERE name = ?", *columns.values(), name)
 
-    def doubt_next_runs(self) -> None:
-        """Mark the routines that find their own work, which may be work that is already done."""
+    def doubt_next_runs(self, *, with_reminders: bool) -> None:
+        """Mark the routines that find their own work, which may be work that is already done.
+
+        With `with_reminders`, mark those too, because a lost turn may have done their work early.
+        """
         for routine in self.list_all():
-            if routine.is_timed or routine.watch:
+            if routine.is_timed or routine.watch or (with_reminders and routine.is_reminder):
                 self.update(routine.name, doubted_run=NEXT_RUN)
 
     def delete(self, name: str) -> None:

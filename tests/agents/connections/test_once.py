@@ -13,10 +13,11 @@ from peer.agents.connections import states
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.calls import Attempt
 from peer.agents.connections.clients import send_approved_calls
+from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.permissions import hash_connection
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply
 from peer.agents.connections.withdrawal import withdraw_call
-from peer.agents.definition.config import Routine
+from peer.agents.definition.config import Routine, Rule
 from peer.agents.routines.runs import add_event, get_routine
 from peer.agents.runner.control import cancel_turn
 from peer.agents.runner.launcher import is_idle
@@ -393,3 +394,48 @@ def test_doubt_ends_for_a_routine_that_makes_no_calls_itself(make_team, payer: s
             decide(team[OWNER], approval, approve=True)
         team.run(3)
     assert counts == [1, 0]
+
+
+@pytest.mark.parametrize("has_all_calls", [False, True])
+def test_reminder_from_before_a_loss_is_in_doubt(make_team, has_all_calls: bool) -> None:
+    """CALL-7: the lost turns may have done its work early, and removed it."""
+
+    def pay_later(turn: Turn) -> str:
+        if turn.messages:
+            turn.add_routine("Refund order 7.", at="3d")
+            return "Later."
+        return str(turn.call("shop", "POST", "/refunds", data="order=7"))
+
+    team = make_team(clerk=pay_later)
+    team.configure("clerk", connections=(SHOP,), every="never")
+    team.services["shop"] = AcceptingService()
+    team.api().send("clerk", "Refund order 7 on Friday.")
+    team.run(2)
+    with team["clerk"].home.transaction():
+        begin_doubt(team["clerk"].home, team.clock.wall_ms(), has_all_calls=has_all_calls)
+    team.run(1, 3 * DAY_MS)
+    assert len(team.briefings["clerk"]) == 2
+    assert len(list_pending(team[OWNER])) == (0 if has_all_calls else 1)
+
+
+def test_two_calls_at_once_do_not_both_get_the_last_use_of_a_rule(till: Till) -> None:
+    """CALL-33."""
+
+    def overtake() -> None:
+        till.on_connect = lambda: None
+        till.call(OTHER_REFUND)
+
+    till.define(replace(SHOP, allow=(Rule(call="POST /refunds", per_day=1),)))
+    till.on_connect = overtake
+    assert (till.call().state, till.sent) == ("held", [OTHER_REFUND])
+
+
+def test_revoked_rule_ends_the_retries_of_its_call(till: Till) -> None:
+    """CALL-36."""
+    till.define(IDEMPOTENT)
+    till.outcomes = [fail_with(503)]
+    till.call()
+    till.office.end_turn(is_suspended=True)
+    till.define(replace(IDEMPOTENT, allow=()))
+    send_due(till, 30_000)
+    assert (len(till.sent), till.stored.state) == (1, "unknown")

@@ -25,9 +25,9 @@ from peer.agents.connections.rules import load_history
 from peer.agents.connections.states import (
     MAX_OUTBOX_DELAY_MS,
     MAX_RETRY_DELAY_MS,
+    hold_again,
     mark_unknown,
     queue_mail,
-    save_call,
 )
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.connections.transport import Call, LoginRequiredError, NotSentError, Reply
@@ -85,10 +85,7 @@ class MailboxClient(ConnectionClient):
             call = call._replace(shown_until=max(mail.stored_at for mail in mails))
             if call.send_count > 1:  # The new mail may be the answer to its first sending.
                 return mark_unknown(agent, call, reason.replace("NOT sent", "not sent again"))
-            held = call._replace(state="held", reason=reason, send_count=0, sent_at=0, rule_hash="")
-            return save_call(
-                agent, held._replace(is_approved=False, is_announced=False, approved_until=0)
-            )
+            return hold_again(agent, call, reason)
 
     def _record_not_sent(self, call: StoredCall, problem: str) -> StoredCall:
         if self._outage is None or call.method not in SENDING_TOOLS or call.is_in_doubt:
