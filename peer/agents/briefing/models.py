@@ -74,7 +74,7 @@ class TurnMail(TypedRow):
 
     Attributes:
         id: Its id, for the tools of its mailbox.
-        sender: The address in its `From`, or "".
+        sender: Its `From`, or "" if that is invalid or has failed the server's check.
         subject: Its subject.
     """
 

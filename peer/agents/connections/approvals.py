@@ -19,7 +19,11 @@ from peer.agents.connections.fields import (
     parse_readable_fields,
 )
 from peer.agents.connections.kept_servers import find_request_id, list_server_notes
-from peer.agents.connections.mail.holds import find_unconfirmed_mail, list_mail_notes
+from peer.agents.connections.mail.holds import (
+    find_unconfirmed_mail,
+    is_reply_to_sender,
+    list_mail_notes,
+)
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection
@@ -39,10 +43,11 @@ from peer.agents.connections.store import CALL, OPEN_STATES, THE_OWNER, CallStor
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, Connection, load_agent_config
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
-from peer.agents.turns.causes import get_text
+from peer.agents.turns.causes import find_cause_message, get_text, is_passive
 from peer.agents.turns.new_mail import find_joined_ids
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import send_items
+from peer.bus.mail.sender import load_readable_head
 from peer.bus.mail.updates import send_update
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
@@ -59,6 +64,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import ActionList, Note
+from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 _MAX_NOTICE_CHARS = 500
@@ -251,14 +257,54 @@ def _build_approvals(
         if request := requests.get(request_id):
             routine = request.routine and ROUTINE_PREFIX + request.routine
             requester = agent.short_name(request.requester) if request.requester else routine
+        title = _shorten_title(title)
+        if later := _list_later_inputs(agent, call, request_id):
+            sender, latest = later[-1]
+            earlier = [title, f"{len(later) - 1} more" if later[1:] else ""]
+            context = " and ".join(filter(None, earlier))
+            title = _shorten_title(latest) + (f" [earlier: {context}]" if context else "")
+            requester = sender or requester
         yield replace(
             approval,
             notes=tuple(notes),
             request=request_id,
-            request_title=one_line(title[: 4 * _TITLE_CHARS], _TITLE_CHARS),
+            request_title=title,
             requester=requester,
             approvers=connection.approvers if connection else (),
         )
+
+
+def _shorten_title(text: str) -> str:
+    return one_line(text[: 4 * _TITLE_CHARS], _TITLE_CHARS)
+
+
+def _list_later_inputs(
+    agent: LocalPeer, call: StoredCall, request_id: str
+) -> list[tuple[str, str]]:
+    """Return the messages and mails that came between a request's start and its call (CALL-35).
+
+    Each is a member's name, or "" for a mail, and a text. The later mails of the sender who has
+    started the request are left out, because its title names that sender.
+    """
+    store = agent.home[TurnStore]
+    served = [
+        cause
+        for cause in store.list_request_causes(request_id)
+        if cause.parent_turn is None and 0 < (cause.journal_id or 0) < call.journal_id
+    ]
+    served += store.list_inputs(call.journal_id)
+    mails = agent.home[MailStore].load_by_run([cause.subject for cause in served])
+    first = mails.get(served[0].subject) if served else None
+    inputs = []
+    for cause in served:
+        if mail := mails.get(cause.subject):
+            if not (first and first.author == mail.author):
+                inputs.append(("", f"mail from {mail.title}"))
+        elif cause.subject != request_id and (message := find_cause_message(agent, cause)):
+            head = load_readable_head(message)
+            if head and message.audience != ALL and not is_passive(message, head):
+                inputs.append((agent.short_name(message.sender), get_text(message)))
+    return inputs
 
 
 def _build_approval(
@@ -384,7 +430,8 @@ class CallApprovals(ApprovalKind):
                 approver=approval.decided_by,
             )
             if approval.is_lasting and approve:
-                rule = build_rule(connection, corrected, options)
+                is_to_sender = is_reply_to_sender(agent, connection, corrected)
+                rule = build_rule(connection, corrected, options, is_to_sender=is_to_sender)
                 self.warnings += add_rule(self.peer, agent, connection, rule, corrected, commit)
             else:
                 commit()

@@ -47,6 +47,9 @@ def is_steerable(agent: LocalPeer, turn: TurnRecord, folder: str) -> bool:
         return False
     if os.path.exists(os.path.join(folder, _CLOSED_FILE)):
         return False
+    # An outsider's text would get the owner's words, and the rights of the owner's request.
+    if agent.home[TurnStore].select_event_requests([turn.request_id]):
+        return False
     # The final text may repeat the owner's words, so nobody else may be waiting for it.
     reader = find_reader(agent, _list_inputs(agent, turn))
     if reader is None:

@@ -17,6 +17,7 @@ from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.status import RoutineStatus, describe_routine, format_local_time
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
+from peer.agents.turns.limits import is_below_event_share, is_event_turn
 from peer.agents.turns.store import HEARTBEAT, TurnRecord, TurnStore
 from peer.agents.turns.succession import NEXT_RUN, may_be_begun
 from peer.bus.mail.sender import load_readable_head
@@ -133,7 +134,7 @@ def _choose_name(peer: LocalPeer, stem: str) -> str:
     return next(name for name in _number_names(stem) if peer.home[RoutineStore].find(name) is None)
 
 
-def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
+def _make_own_routine(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
     """Return a routine as the agent's own, or raise `UsageError` if it has too many of its kind."""
     limit, noun = (MAX_ROUTINES, "routines") if routine.every else (MAX_REMINDERS, "reminders")
     others = [
@@ -142,8 +143,11 @@ def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
         if other.set_by == "agent" and bool(other.every) == bool(routine.every)
         if other.name != routine.name
     ]
-    if len(others) >= limit:
-        raise UsageError(f"you already have {limit} {noun} of your own", "remove one first")
+    request_ids = [other.request_id for other in others]
+    if len(others) >= limit or (
+        is_event_turn(peer, turn) and not is_below_event_share(peer, request_ids, limit)
+    ):
+        raise UsageError(f"you already have {len(others)} {noun} of your own", "remove one first")
     now_ms = peer.clock.wall_ms()
     zone = peer.settings.schedule.zone
     return routine._replace(set_by="agent", added_at=now_ms, computed_at=now_ms, zone=zone)
@@ -152,7 +156,8 @@ def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
 def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
     delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
     depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
-    routine = _make_own_routine(peer, routine)._replace(depth=depth, request_id=turn.request_id)
+    routine = _make_own_routine(peer, turn, routine)
+    routine = routine._replace(depth=depth, request_id=turn.request_id)
     if may_be_begun(peer, turn.journal_id):  # The same reminder may have come already.
         routine = routine._replace(doubted_run=NEXT_RUN)
     peer.home[RoutineStore].save(routine)
@@ -164,7 +169,7 @@ def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) ->
         if (other.set_by, other.text, other.every) == ("agent", routine.text, routine.every):
             return other  # A model may take a routine's own text for a request to add it.
     routine = _make_own_routine(
-        peer, routine._replace(name=_choose_name(peer, f"routine-{turn.id}"))
+        peer, turn, routine._replace(name=_choose_name(peer, f"routine-{turn.id}"))
     )
     routine = routine._replace(is_approved=_is_caused_by_owner(peer, turn))
     routine = schedule_after(peer.home, routine, routine.added_at)

@@ -383,7 +383,7 @@ def _name_request(peer: LocalPeer, cause: Cause) -> str:
     if causes.is_item_cause(cause.kind):
         return "this message"
     if mail := peer.home[MailStore].load_by_run([cause.subject]).get(cause.subject):
-        return f"a mail from {mail.sender or 'an unknown sender'}"
+        return f"a mail from {mail.sender or 'an unverified sender'}"
     return f'"{one_line(cause.text, _TITLE_CHARS)}"'
 
 

@@ -149,10 +149,15 @@ def compute_event_budget(peer: LocalPeer) -> int:
 
 def has_room_for_event_call(peer: LocalPeer) -> bool:
     """Return whether the requests for events may have a further call wait for the owner."""
-    store = peer.home[TurnStore]
-    waits = [cause.request_id for cause in store.list_causes("awaited") if cause.kind == "call"]
-    event_ids = store.select_event_requests(waits)
-    return sum(request_id in event_ids for request_id in waits) < MAX_OPEN_CALLS * _EVENT_SHARE
+    awaited = peer.home[TurnStore].list_causes("awaited")
+    request_ids = [cause.request_id for cause in awaited if cause.kind == "call"]
+    return is_below_event_share(peer, request_ids, MAX_OPEN_CALLS)
+
+
+def is_below_event_share(peer: LocalPeer, request_ids: Sequence[str], limit: int) -> bool:
+    """Return whether events may take a further place, given the request of each that is taken."""
+    event_ids = peer.home[TurnStore].select_event_requests(request_ids)
+    return sum(request_id in event_ids for request_id in request_ids) < limit * _EVENT_SHARE
 
 
 def is_event_turn(peer: LocalPeer, turn: TurnRecord) -> bool:

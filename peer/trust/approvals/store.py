@@ -60,8 +60,9 @@ class Approval(JsonModel):
         sender: The peer that asks. This and the following attributes are not stored.
         agent: The name of the agent that waits for the decision, or "".
         request: The ID of that agent's request that waits for it, or "".
-        request_title: The start of that request's first message, or "". It is untrusted.
-        requester: The name of the peer that made that request, or "".
+        request_title: The start of that request's first message, after that of the latest if the
+            call follows one, or "". It is untrusted.
+        requester: The name of the peer that made that request, or wrote that latest message, or "".
         purpose: The agent's own reason for asking, or "". It is untrusted.
         fields: The decoded JSON value of each field of a call, by its name. They are untrusted.
         is_correctable: Whether the user may change the fields.

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
+from peer.agents.definition.config import Routine
 from peer.agents.live.steering import Steering
+from peer.agents.routines.runs import run_by_hand
 from peer.agents.runner import launcher, lifecycle
 from peer.agents.runner.control import cancel_turn
 from peer.agents.turns.store import TurnResult
@@ -19,9 +21,12 @@ from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
+from peer.trust.approvals.decisions import list_pending
+from peer.trust.approvals.kinds import restrict_to_approver
 from soma_protocol.messages import Question
 from soma_protocol.records import replace
-from tests.support.turns import OWNER, Team
+from tests.support.agents.till import SHOP
+from tests.support.turns import OWNER, AcceptingService, Team
 
 
 @pytest.fixture
@@ -87,6 +92,32 @@ def test_message_waits_unless_the_owner_is_both_writer_and_reader(
     assert (describe_delivery(team[OWNER], "clerk") == "steers") == (asker == OWNER)
     lifecycle.end_turn(team["clerk"], 1, TurnResult(text="1042."))
     assert lifecycle.may_begin_turn(team["clerk"])
+
+
+@pytest.mark.parametrize("is_routine", [False, True])
+def test_approval_quotes_the_message_that_has_steered_its_turn(
+    team: Team, tmp_path: Path, is_routine: bool
+) -> None:
+    """CALL-35, PEOPLE-4."""
+
+    def pay(turn: Turn) -> str:
+        send_items(team[OWNER], ["clerk"], [Question(text="Pay Kim.", is_chat=True)])
+        team.network.tick("clerk")
+        assert steer(team, tmp_path)
+        return str(turn.call("shop", "POST", "/payouts"))
+
+    routines = (Routine(name="morning", text="Report."),)
+    team.configure("clerk", engines=("api",), connections=(SHOP,), routines=routines)
+    team.functions["clerk"], team.services["shop"] = pay, AcceptingService()
+    if is_routine:
+        run_by_hand(team["clerk"], "morning")
+    else:
+        ask(team, is_chat=None)
+    team.run()
+    [approval] = list_pending(team[OWNER])
+    assert (approval.requester, approval.request_title[:8]) == (OWNER, "Pay Kim.")
+    assert is_routine or "Which order?" in approval.request_title
+    assert restrict_to_approver(approval, "kim").request_title == ""
 
 
 def test_message_that_a_cancelled_turn_reads_gets_its_own_turn(team: Team, tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ reply to the request's own mail that can tell its recipient nothing about the ma
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from peer.agents.connections.mail.store import MailStore, StoredMail, derive_mail_id
@@ -22,9 +22,10 @@ from peer.home.text import one_line
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import NotFoundError, UsageError
 
-MAX_REPLIES_PER_DAY = 5  # To one address, before no rule covers a further one.
+MAX_REPLIES_PER_DAY = 5  # To one address or conversation, before no rule covers a further one.
 _MAX_SHOWN_MAILS = 3
 _SUBJECT_CHARS = 80
+_READ_OTHERS = "its request has read mail of another correspondent"
 
 
 def require_mail(agent: LocalPeer, connection: Connection, mail_id: str) -> StoredMail:
@@ -67,6 +68,7 @@ def select_rules(
         return connection.allow, ""
     arguments = json.loads(call.data)
     history = list_history(agent, request_id)
+    seen = [*history, *agent.home[MailStore].list_read(request_id)]
     recipients = list_addresses(arguments, "to", "cc")
     # A robot must not be kept going with new mails in place of replies either.
     answered = [
@@ -74,21 +76,43 @@ def select_rules(
     ]
     if "id" in arguments:
         answered.append(require_mail(agent, connection, arguments["id"]))
-    if not answered:
-        return connection.allow, ""
-    mail = answered[-1]
-    reasons = [*_list_loop_risks(agent, mail, recipients)]
+    reasons = [*_list_loop_risks(agent, answered[-1], recipients)] if answered else []
     if call.method == "reply":
-        seen = [*history, *agent.home[MailStore].list_read(request_id)]
-        reasons += _list_leak_risks(arguments, seen, is_in_request=mail in history)
+        reasons += _list_leak_risks(arguments, seen, is_in_request=answered[-1] in history)
     if reasons:
         return (), f"no rule covers it, because {' and '.join(reasons)}"
+    if call.method == "send" and any(mail.is_incoming for mail in history):
+        others = [mail for mail in seen if mail.request_id != request_id]
+        if not _is_known_to(recipients, others):
+            rules = [rule for rule in connection.allow if _limits_recipients(rule)]
+            return rules, f"its rule allows any address, and {_READ_OTHERS}"
     # A reply to the agent's own mail goes where that went, which may have been a `Reply-To`.
     sender = next((each.sender for each in reversed(answered) if each.is_incoming), None)
     if call.method == "reply" and sender is not None and recipients != [sender]:
         reason = f"it goes to the mail's Reply-To, and not to its sender {sender}"
+        if not sender:
+            reason = "the mail's sender is invalid, or has failed your server's check"
         return [rule for rule in connection.allow if _lists_recipient(rule)], reason
     return connection.allow, ""
+
+
+def is_reply_to_sender(agent: LocalPeer, connection: Connection, call: Call) -> bool:
+    """Return whether a call is a reply that goes to no `Reply-To`."""
+    if not (connection.imap and call.method == "reply"):
+        return False
+    arguments = json.loads(call.data)
+    mail = agent.home[MailStore].find(arguments["id"])
+    return not (mail and mail.is_incoming and list_addresses(arguments, "to") != [mail.sender])
+
+
+def _is_known_to(recipients: Collection[str], mails: Sequence[StoredMail]) -> bool:
+    return all({*recipients} <= {*mail.correspondents} for mail in mails)
+
+
+def _limits_recipients(rule: str | Rule) -> bool:
+    if isinstance(rule, str) or rule.fields is None:
+        return False
+    return all(field.match or field.equals for field in rule.fields if field.name in ("to", "cc"))
 
 
 def _lists_recipient(rule: str | Rule) -> bool:
@@ -101,21 +125,22 @@ def _list_loop_risks(
     if mail.automatic and mail.is_incoming:
         yield "it answers a mail that a program or a list has sent"
     recent = agent.home[MailStore].list_recent(mail.connection, agent.clock.wall_ms() - DAY_MS)
-    sent = [
-        address for entry in recent if not entry.is_incoming for address in entry.correspondents
-    ]
-    if any(sent.count(address) >= MAX_REPLIES_PER_DAY for address in recipients):
+    sent = [entry for entry in recent if not entry.is_incoming]
+    addresses = [address for entry in sent for address in entry.correspondents]
+    if any(addresses.count(address) >= MAX_REPLIES_PER_DAY for address in recipients):
         yield f"this address has had {MAX_REPLIES_PER_DAY} mails within a day"
+    # A ticket system may answer each mail from a new address.
+    elif sum(entry.message_id in mail.parents for entry in sent) >= MAX_REPLIES_PER_DAY:
+        yield f"this conversation has had {MAX_REPLIES_PER_DAY} mails within a day"
 
 
 def _list_leak_risks(
     arguments: dict[str, Any], seen: Sequence[StoredMail], *, is_in_request: bool
 ) -> Iterator[str]:
-    recipients = set(list_addresses(arguments, "to"))
     if not is_in_request:
         yield "it answers a mail of another request"
-    elif not all(recipients <= set(mail.correspondents) for mail in seen):
-        yield "its request has read mail of another correspondent"
+    elif not _is_known_to(list_addresses(arguments, "to"), seen):
+        yield _READ_OTHERS
     if "attachments" in arguments:
         yield "it has attachments"
 

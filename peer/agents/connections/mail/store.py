@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from typing import Literal
 
 from peer.home.storage.database import Store, make_placeholders
+from peer.home.text import one_line
 from soma_protocol.records import NamedTuple
 
 MailState = Literal[
@@ -20,6 +21,7 @@ MailState = Literal[
 ]
 _INCOMING_STATES = ("queued", "received", "found")
 _ID_CHARS = 16
+_REPLY_TO_CHARS = 60
 
 
 def derive_mail_id(key: str) -> str:
@@ -38,6 +40,8 @@ class StoredMail(NamedTuple):
         uid: Its number there, or 0. The number may since have passed to another mail.
         size: Its size in bytes, as its server states it.
         parents: The IDs in its `References` and `In-Reply-To`, oldest first.
+        sender: Its `From`, or "" if that is invalid or has failed the server's check.
+        reply_to: Its `Reply-To`. Without one, a `From` that has failed that check is here.
         recipients: Its `To` and `Cc`.
         automatic: `bounce`, `automatic reply` or `list`, or "" if a person may have written it.
         text: Its text without a known quotation, or "" if it belongs to no thread.
@@ -81,9 +85,17 @@ class StoredMail(NamedTuple):
         return ((self.reply_to or self.sender) if self.is_incoming else self.recipients).split()
 
     @property
+    def author(self) -> str:
+        """Its sender, followed by a different `Reply-To`, which no server checks (MAIL-11)."""
+        sender = self.sender or "an unverified sender"
+        if self.reply_to in ("", self.sender):
+            return sender
+        return f"{sender} (replies go to {one_line(self.reply_to, _REPLY_TO_CHARS)})"
+
+    @property
     def title(self) -> str:
-        """Its correspondents and its subject. It is untrusted."""
-        return f"{', '.join(self.correspondents) or 'an unknown sender'}: {self.subject}"
+        """Its author and its subject. It is untrusted."""
+        return f"{self.author}: {self.subject}"
 
     @property
     def participants(self) -> set[str]:

@@ -16,13 +16,8 @@ from peer.home.local_peer import LocalPeer
 OWN_STATES = ("sending", "sent")
 
 
-def find_parent(
-    agent: LocalPeer, connection: Connection, mail: StoredMail, *, is_forged: bool = False
-) -> StoredMail | None:
-    """Return the stored mail whose thread and request a new one joins, or None.
-
-    A mail that `is_forged`, according to its server, is from no participant.
-    """
+def find_parent(agent: LocalPeer, connection: Connection, mail: StoredMail) -> StoredMail | None:
+    """Return the stored mail whose thread and request a new one joins, or None."""
     store = agent.home[MailStore]
     ids = mail.parents.split()
     candidates = [known for known in store.list_by_message_id(connection.name, ids) if known.thread]
@@ -35,9 +30,10 @@ def find_parent(
 
     for parent in sorted(candidates, key=rank):
         is_returned = mail.automatic == "bounce" and parent.state in OWN_STATES
-        participants = list_participants(store.list_thread(parent.thread), connection)
-        is_participant = mail.sender in participants and not is_forged
-        if is_returned or is_participant or mail.state == "manual":
+        # A draft needs no approval. Only an answer to it shows that the owner has sent it.
+        thread = [known for known in store.list_thread(parent.thread) if known.state != "draft"]
+        participants = list_participants([*thread, parent], connection)
+        if is_returned or mail.sender in participants or mail.state == "manual":
             return parent
     return None
 
@@ -79,6 +75,6 @@ def may_answer_unasked(agent: LocalPeer, request_id: str) -> bool:
 def describe_author(mail: StoredMail) -> str:
     """Return a phrase such as "from ADDRESS" about a mail in a thread."""
     if mail.is_incoming:
-        return f"from {mail.sender or 'an unknown sender'}"
+        return f"from {mail.author}"
     author = "the owner, by hand," if mail.state == "manual" else "the agent"
     return f"from {author} to {', '.join(mail.correspondents)}"

@@ -311,7 +311,7 @@ def _store_mail(
     mail, parsed = fetched.record._replace(state="received"), fetched.parsed
     files = mask_files(agent, Reply("", files=[ReplyFile(*file) for file in parsed.attachments]))
     folder = _save_files(agent, routine, mail, files.files)
-    parent = find_parent(agent, connection, mail, is_forged=parsed.fails_authentication)
+    parent = find_parent(agent, connection, mail)
     request_id = find_open_request_id(agent, parent)
     earlier = [known.text for known in list_history(agent, request_id)]
     text = remove_known_quotation(parsed.text, earlier) if earlier else parsed.text

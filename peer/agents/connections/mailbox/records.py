@@ -18,12 +18,13 @@ _AUTOMATIC_KINDS = {
 
 
 def copy_headers(mail: StoredMail, parsed: ParsedMail) -> StoredMail:
-    """Return a record with the headers of a parsed mail."""
+    """Return a record with the headers of a parsed mail. A forged one has no sender (MAIL-11)."""
+    is_forged = parsed.fails_authentication
     return mail._replace(
         message_id=parsed.message_id,
         parents=" ".join(parsed.references),
-        sender=parsed.sender,
-        reply_to=" ".join(parsed.reply_to),
+        sender="" if is_forged else parsed.sender,
+        reply_to=" ".join(parsed.reply_to) or (parsed.sender if is_forged else ""),
         recipients=" ".join(dict.fromkeys((*parsed.to, *parsed.cc))),
         subject=parsed.subject,
         automatic=parsed.automatic,

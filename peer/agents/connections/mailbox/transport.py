@@ -160,7 +160,8 @@ class MailTransport:
                         mail._replace(state=known.state if known else state, thread=thread)
                     )
                 self._store.record_read(request_id, mail.id)
-            row = {"id": mail.id, "from": mail.sender, "to": parsed.to, "date": parsed.date}
+            sender = mail.sender or mail.author
+            row = {"id": mail.id, "from": sender, "to": parsed.to, "date": parsed.date}
             rows.append(
                 row | {"subject": mail.subject, "start": one_line(parsed.text, _PREVIEW_CHARS)}
             )
