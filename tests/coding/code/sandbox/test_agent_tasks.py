@@ -77,7 +77,7 @@ def test_agent_and_its_task_can_upload_only_to_a_granted_registry(account: PeerC
     task_calls = [build_call("shell", command=upload % 8443)]
 
     def respond(request: Json) -> Response:
-        is_turn = any(tool["function"]["name"] == "add_task" for tool in request["tools"])
+        is_turn = any(tool["function"]["name"] == "add_routine" for tool in request["tools"])
         pending = turn_calls if is_turn else task_calls
         calls, pending[:] = [*pending], []
         return build_reply(tool_calls=calls) if calls else build_reply("Done.")
