@@ -16,6 +16,7 @@ import hashlib
 import hmac
 import io
 import os
+import re
 import tarfile
 import zlib
 from collections.abc import Iterable, Iterator
@@ -127,6 +128,9 @@ def _read_layout(file: IO[bytes]) -> tuple[bytes, int]:
     file.seek(-len(end), os.SEEK_END)
     if start != _build_start(key_file, data_bytes) or file.read() != end:
         raise DamagedBackupError("a header is invalid")
+    # This number is used before it is authenticated, and a greater one takes gigabytes of memory.
+    if not re.match(rb"[^\n]*\n-> scrypt \S+ %d\n" % _SCRYPT_LOG_N, key_file):
+        raise DamagedBackupError("its key has another work factor")
     return key_file, data_bytes
 
 

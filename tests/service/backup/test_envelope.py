@@ -46,3 +46,10 @@ def test_change_anywhere_in_the_file_is_refused(data: bytes) -> None:
     for altered in (*flipped, data[:-1], data[:1000], data + b"\0"):
         with pytest.raises(SomaError):
             envelope.read_envelope(io.BytesIO(altered), "pässword", io.BytesIO())
+
+
+def test_raised_work_factor_is_refused_before_a_key_is_derived(data: bytes) -> None:
+    """BACKUP-5. Each step doubles the memory, so a factor of 21 would take 2 GiB."""
+    altered = data.replace(b" 10\n", b" 11\n", 1)
+    with pytest.raises(envelope.DamagedBackupError):
+        envelope.read_envelope(io.BytesIO(altered), "pässword", io.BytesIO())
