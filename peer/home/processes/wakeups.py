@@ -2,8 +2,9 @@
 
 The service, `peer chat` and `peer send --wait` listen. Each has a UDP port on the loopback
 interface, which works alike on every system, and holds a locked file with that port in its name.
-A wakeup is an empty datagram, and only a hint: a listener then reads its database, and also does
-that from time to time without one. So no failure here is reported.
+A wakeup is a datagram with that name, whose random part keeps other users from causing work. It is
+only a hint: a listener then reads its database, and also does that from time to time without one.
+So no failure here is reported.
 """
 
 from __future__ import annotations
@@ -14,25 +15,26 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
-from peer.home.clock import SystemClock
+from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage.paths import make_private_folder
 from soma_protocol.errors import HomeError
 
-_FOLDER = "listeners"  # In the host's directory. Each file is named `PID.PORT`.
+_FOLDER = "listeners"  # In the host's directory. Each file is named `PID.PORT.TOKEN`.
 _MAX_DATAGRAM_BYTES = 1 << 16  # Windows would refuse one that does not fit.
 _STALE_MS = 60_000
+_TOKEN_BYTES = 8
 _ADDRESS = "127.0.0.1"
 
 
 def wake_listeners(folder: str | None) -> None:
     """Wake all other processes that listen to a peer, given its directory or None."""
     with suppress(HomeError, OSError):
-        ports = list(_list_ports(_locate_listeners(folder))) if folder else []
-        for port in ports:
+        listeners = list(_list_listeners(_locate_listeners(folder))) if folder else []
+        for name, port in listeners:
             import socket  # Most commands find no listener.
 
             with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
-                sender.sendto(b"", (_ADDRESS, port))
+                sender.sendto(name.encode(), (_ADDRESS, port))
 
 
 @contextmanager
@@ -54,11 +56,11 @@ def _locate_listeners(folder: str) -> str:
     return os.path.join(find_host_folder(folder) or folder, _FOLDER)
 
 
-def _list_ports(directory: str) -> Iterator[int]:
+def _list_listeners(directory: str) -> Iterator[tuple[str, int]]:
     for name in os.listdir(directory):
-        pid, _, port = name.partition(".")
+        pid, port, *_ = *name.split("."), ""
         if pid != str(os.getpid()) and port.isdecimal() and lock.is_held(directory, name):
-            yield int(port)
+            yield name, int(port)
 
 
 def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: ExitStack) -> None:
@@ -68,7 +70,8 @@ def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: Exit
     make_private_folder(directory)
     receiver = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
     receiver.bind((_ADDRESS, 0))
-    name = f"{os.getpid()}.{receiver.getsockname()[1]}"
+    token = SystemEntropy().random_bytes(_TOKEN_BYTES).hex()
+    name = f"{os.getpid()}.{receiver.getsockname()[1]}.{token}"
     stack.callback(_delete_unheld_files, directory, name)
     stack.enter_context(lock.hold_lock(directory, name))
     closed = Event()
@@ -76,10 +79,11 @@ def _start_listener(directory: str, on_wakeup: Callable[[], object], stack: Exit
     def receive() -> None:
         with suppress(OSError):
             while True:
-                receiver.recv(_MAX_DATAGRAM_BYTES)
+                datagram = receiver.recv(_MAX_DATAGRAM_BYTES)
                 if closed.is_set():
                     return
-                on_wakeup()
+                if datagram == name.encode():
+                    on_wakeup()
 
     def stop() -> None:
         closed.set()
