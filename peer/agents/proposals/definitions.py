@@ -45,6 +45,7 @@ from peer.home.secret_files import load_connection_secrets
 from peer.platform.untrusted_files import replace_untrusted_file
 from peer.trust.approvals.presentation import escape_line
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import list_squad_addressees
 from peer.trust.people import load_people
 from soma_protocol import limits, names
 from soma_protocol.errors import UsageError
@@ -179,6 +180,8 @@ def _plan_new_agent(
         raise UsageError(f"the name {name} is or was in use", "choose another")
     if name in _list_colleagues(host, name):
         raise UsageError(f"{name} is the name of a colleague", "choose another")
+    if list_squad_addressees(host, name):  # A member's name takes precedence as an address.
+        raise UsageError(f"{name} is the name of a squad", "choose another")
     files = {DEFINITION_FILE: definition.after, _INSTRUCTIONS_FILE: _get_instructions(edit)}
     _require_unused(plan.config.directory, files)
     instructions = Edit(_INSTRUCTIONS_FILE, edit.instructions, "")

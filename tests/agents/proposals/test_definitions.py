@@ -311,6 +311,13 @@ def test_new_agent_cannot_take_the_name_of_a_colleague(office: Office) -> None:
     office.refuse(*((f"agents/{name}", ROLE, "Go.") for name in ("cleaner", "manager", "gardener")))
 
 
+def test_new_agent_cannot_take_the_address_of_a_squad(office: Office) -> None:
+    """PROPOSE-5. It would get the requests that are meant for the squad's members."""
+    office.laptop("squad", "add", "sales", "clerk")
+    office.tick()
+    office.refuse(("agents/sales", ROLE, "Go."))
+
+
 def test_chat_cannot_add_agents_without_end(
     office: Office, monkeypatch: pytest.MonkeyPatch
 ) -> None:
