@@ -380,9 +380,19 @@ def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[Kn
     """Return the items that an agent's search may find, in their original order (SESS-7).
 
     These are the trustworthy ones, the admitted linked ones, and all that trusted peers wrote, even
-    if they are disputed.
+    if they are disputed. A copy is found only if its sources are (KNOW-113).
     """
-    items = list(nodes)
+
+    def find_withheld(sources: Sequence[KnowledgeNode]) -> dict[str, Objection]:
+        admitted = _admit_to_search(peer, filter_unmuted(peer.home, sources))
+        return {source.id: "untrusted" for source in sources if source not in admitted}
+
+    items = _admit_to_search(peer, list(nodes))
+    withheld = _inherit_objections(peer, items, find_withheld)
+    return [node for node in items if node.id not in withheld]
+
+
+def _admit_to_search(peer: LocalPeer, items: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
     classifier = build_classifier(peer)
     others = [
         node

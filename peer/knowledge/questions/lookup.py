@@ -42,6 +42,9 @@ def find_answering_insight(
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:
         return None
+    # A quotation would show a copy to a reader from which its source is withheld (KNOW-113).
+    if readers and peer.home.nodes.get_sources([insight.node.id]):
+        return None
     return FoundInsight(
         insight.node.item, insight.belief, insight.authors, format_insight_date(insight.node.at)
     )

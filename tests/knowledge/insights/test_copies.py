@@ -11,7 +11,7 @@ from peer.bus.mail.erase import erase_item
 from peer.bus.mail.send import send_items
 from peer.knowledge.insights.copies import is_copy
 from peer.knowledge.reputation.scores import ReputationScorer
-from soma_protocol.messages import Insight, Retraction
+from soma_protocol.messages import Insight, Question, Retraction
 from tests.support import homes
 from tests.support.agents.linked_team import FACT, QUESTION, LinkedTeam
 from tests.support.links import list_holders
@@ -181,6 +181,31 @@ def test_copy_of_a_linked_text_reaches_no_turn_that_its_source_would_not() -> No
     assert list_shown(team, "ben") == []
     team.endorse(copy_id)
     assert list_shown(team, "ben") == [copy_id]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("reads_linked", [False, True])
+def test_search_finds_a_copy_of_a_linked_text_only_with_its_source(reads_linked: bool) -> None:
+    """KNOW-113."""
+    team = LinkedTeam("pia")
+    team.configure("ben", linked_insights=reads_linked)
+    team.publish("pia", FACT)
+    share(team, "ada", COPY)
+    assert bool(team.search("ben")) == reads_linked
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_copy_is_not_quoted_in_an_automatic_answer(is_copied: bool) -> None:
+    """KNOW-113."""
+    team = LinkedTeam("pia")
+    team.configure("ben", linked_insights=False)
+    if is_copied:
+        team.publish("pia", FACT)
+    share(team, "ada", COPY)
+    send_items(team.lab.peers["ben"], ["all"], [Question(text=QUESTION)])
+    team.sync()
+    assert bool(homes.list_nodes(team.lab.peers["ben"], "answer")) != is_copied
 
 
 @pytest.mark.costly
