@@ -42,7 +42,7 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.secret_screening import screen_body
-from peer.trust.governance.squads import list_own_squads, list_squads_of
+from peer.trust.governance.squads import list_squads_of
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
 from soma_protocol.messages import MAX_AUTO_DEPTH, Answer, Body, Insight, Note, Research
@@ -251,12 +251,15 @@ class _FollowUp:
         """Send one of this peer's insights to an asker that would not find it in its own home.
 
         An asker in another cluster may never receive the insight, and an asker in other squads does
-        not trust it.
+        not trust it. An agent is trusted as its host is, and answers a direct question in a turn.
         """
         peer = self._peer
+        if self._has_agent and question.node.is_direct:
+            return
         is_remote = is_external(peer, question.asker)
+        machine = peer.full_address(get_authorization(peer).get_host(peer.name) or peer.name)
         squads = set(list_squads_of(peer, question.asker))
-        if not is_remote and (not squads or squads.intersection(list_own_squads(peer))):
+        if not is_remote and (not squads or squads.intersection(list_squads_of(peer, machine))):
             return
         if question.node.is_public and is_from_below(peer, question.asker):
             return
