@@ -54,10 +54,13 @@ def list_plan_risks(plan: AgentPlan) -> Iterator[str]:
 
 
 def _describe_unknown_people(host: LocalPeer, config: AgentConfig) -> Iterator[str]:
-    """Yield a warning for each name that stands for no person yet, as after a typing error."""
+    """Yield a warning for each name that stands for no person yet, or for two."""
     approvers = (name for connection in config.connections for name in connection.approvers)
     for name in dict.fromkeys([*config.people, *approvers]):
         person = load_people(host).get(name)
         is_invited = person is not None and person.state != "removed"
-        if not (is_invited or build_classifier(host).list_machines_of(name)):
+        is_member = bool(build_classifier(host).list_machines_of(name))
+        if is_member and person is not None and person.state == "joined":
+            yield f"{name} means the person in the chat, and not the member with that name"
+        elif not (is_invited or is_member):
             yield f"{name} is no colleague yet; to invite them, run `peer channel invite {name}`"

@@ -75,6 +75,7 @@ class RequestSummary(JsonModel):
         has_unknown_cost: Whether its own turns have also had usage without a price.
         updated_at: The time of its last turn, or else of its creation.
         is_cancelling: Whether its cancellation is pending.
+        is_from_person: Whether `sender` is an invited person, and not a member with that name.
     """
 
     id: str
@@ -93,6 +94,7 @@ class RequestSummary(JsonModel):
     cost: float = 0.0
     has_unknown_cost: bool = False
     is_cancelling: bool = False
+    is_from_person: bool = False
 
 
 class _Progress(NamedTuple):
@@ -243,6 +245,7 @@ def summarize_requests(
                 cost=own.micro_usd / 1e6,
                 has_unknown_cost=own.charge > 0,
                 is_cancelling=bool(request.cancelled_at) and state != "cancelled",
+                is_from_person=bool(request.requester) and "@" not in request.requester,
             )
         )
     return summaries

@@ -349,6 +349,7 @@ class Turn(Generic[PeerT]):
         Raises:
             NotFoundError: No such call is open, so it may have been made.
             UsageError: It is approved, or may have been sent.
+            HumanNeededError: This turn serves a colleague, who may not deny it and has not asked.
         """
         from peer.agents.connections.withdrawal import withdraw_call
 

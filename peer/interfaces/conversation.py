@@ -39,6 +39,7 @@ from peer.trust.policy import list_own_machines
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.messages import Answer, Body, Control, ControlAction, ControlResult, Question
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.bus.mail.attachments import AttachmentSource
@@ -218,10 +219,16 @@ def send_to_agent(
     return sent
 
 
-def describe_sent(peer: LocalPeer, sent: Sent) -> str:
-    """Return the state of a new message, with anything that keeps its recipient from it."""
+def describe_sent(peer: LocalPeer, sent: Sent, person: str = "") -> str:
+    """Return the state of a new message, with anything that keeps its recipient from it.
+
+    An invited `person` is not told the reason for a pause, which may quote an error of any turn.
+    """
     states = {"delivered": SENT, "queued": "Queued.", "held": "A steward must approve it first."}
-    obstacles = [entry.describe() for entry in explain_sent(peer, sent)]
+    obstacles = [
+        (replace(entry, detail="its owner can see why") if person else entry).describe()
+        for entry in explain_sent(peer, sent)
+    ]
     return "\n".join([states[sent.state], *sent.warnings, *obstacles])
 
 

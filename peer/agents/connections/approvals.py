@@ -46,6 +46,7 @@ from peer.agents.peers import find_owner, iter_hosted_agents, open_host
 from peer.agents.turns.causes import find_cause_message, get_text, is_passive
 from peer.agents.turns.new_mail import find_joined_ids
 from peer.agents.turns.store import TurnStore
+from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import load_readable_head
 from peer.bus.mail.updates import send_update
@@ -202,7 +203,7 @@ def _report_decision(agent: LocalPeer, approval_id: str, call: StoredCall) -> No
     for name in sorted({THE_OWNER, *connection.approvers} - {call.decided_by}):
         if name == THE_OWNER:
             send_update(agent, find_owner(agent), note, priority=2)
-        elif authorization.find_member(name) is None:
+        elif authorization.find_member(name) is None or find_person_state(agent, name) == "joined":
             host = agent.full_address(authorization.get_host(agent.name))
             send_update(agent, host, note, priority=2, to_person=name)
         else:
@@ -256,14 +257,14 @@ def _build_approvals(
         requester = ""
         if request := requests.get(request_id):
             routine = request.routine and ROUTINE_PREFIX + request.routine
-            requester = agent.short_name(request.requester) if request.requester else routine
+            requester = _name_requester(agent, connection, request.requester) or routine
         title = _shorten_title(title)
         if later := _list_later_inputs(agent, call, request_id):
             sender, latest = later[-1]
             earlier = [title, f"{len(later) - 1} more" if later[1:] else ""]
             context = " and ".join(filter(None, earlier))
             title = _shorten_title(latest) + (f" [earlier: {context}]" if context else "")
-            requester = sender or requester
+            requester = _name_requester(agent, connection, sender) or requester
         yield replace(
             approval,
             notes=tuple(notes),
@@ -283,7 +284,7 @@ def _list_later_inputs(
 ) -> list[tuple[str, str]]:
     """Return the messages and mails that came between a request's start and its call (CALL-35).
 
-    Each is a member's name, or "" for a mail, and a text. The later mails of the sender who has
+    Each is a member's address, or "" for a mail, and a text. The later mails of the sender who has
     started the request are left out, because its title names that sender.
     """
     store = agent.home[TurnStore]
@@ -303,8 +304,15 @@ def _list_later_inputs(
         elif cause.subject != request_id and (message := find_cause_message(agent, cause)):
             head = load_readable_head(message)
             if head and message.audience != ALL and not is_passive(message, head):
-                inputs.append((agent.short_name(message.sender), get_text(message)))
+                inputs.append((message.sender, get_text(message)))
     return inputs
+
+
+def _name_requester(agent: LocalPeer, connection: Connection | None, requester: str) -> str:
+    """Return a requester's short name, unless that is also an invited approver's (PEOPLE-8)."""
+    name = requester and agent.short_name(requester)
+    is_approver = connection is not None and name in connection.approvers
+    return requester if is_approver and find_person_state(agent, name) == "joined" else name
 
 
 def _build_approval(

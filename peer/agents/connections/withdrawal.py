@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from peer.agents.connections.kept_servers import find_request_id
+from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.states import compute_approval_id, save_call, settle_call
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.journal.replay import find_calling_turn
+from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
@@ -25,6 +28,7 @@ def withdraw_call(agent: LocalPeer, id: str) -> StoredCall:
     Raises:
         NotFoundError: No such call is open, so it may have been made.
         UsageError: The caller is no running turn, or the call is approved or may have been sent.
+        HumanNeededError: The turn serves a colleague who has neither asked for it nor may deny it.
     """
     with agent.home.transaction():
         turn = find_calling_turn(agent)
@@ -41,6 +45,9 @@ def withdraw_call(agent: LocalPeer, id: str) -> StoredCall:
                 f"call {call.id[:8]} is approved or may have been made, so it cannot be withdrawn",
                 "check its result before you make another in its place",
             )
+        connection = find_connection(agent, call.connection)
+        approvers = connection.approvers if connection else ()
+        check_may_end(agent, turn, find_request_id(agent, call), f"call {call.id[:8]}", approvers)
         reason = f"{agent.name} decided against it in turn {turn.id}"
         call = save_call(agent, call._replace(state="withdrawn", reason=reason))
         if call.journal_id == turn.journal_id:

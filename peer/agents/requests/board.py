@@ -57,6 +57,10 @@ class Board(NamedTuple):
     requests: list[RequestSummary]
     gaps: list[str]
 
+    def list_of_person(self, name: str) -> list[RequestSummary]:
+        """Return the requests of an invited person, without those of a member with that name."""
+        return [each for each in self.requests if each.is_from_person and each.sender == name]
+
 
 def load_board(
     viewer: LocalPeer, *, agent: str = "", goal: str = "", include_finished: bool = False
@@ -315,6 +319,7 @@ class _View:
             reason=reason,
             goal=str(body.get("goal") or "") or None,
             priority=head.priority if (head := load_readable_head(message)) else 2,
+            is_from_person=bool(message.from_person),
         )
 
     def complete(self, requests: Sequence[RequestSummary]) -> list[RequestSummary]:

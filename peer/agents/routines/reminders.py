@@ -18,6 +18,7 @@ from peer.agents.routines.status import RoutineStatus, describe_routine, format_
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
 from peer.agents.turns.limits import is_below_event_share, is_event_turn
+from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import HEARTBEAT, TurnRecord, TurnStore
 from peer.agents.turns.succession import NEXT_RUN, may_be_begun
 from peer.bus.mail.sender import load_readable_head
@@ -215,6 +216,8 @@ def remove_own_routine(peer: LocalPeer, name: str) -> None:
     with peer.home.transaction():
         turn = _get_calling_turn(peer)
         if replay_action(peer, turn, _KIND, arguments) is None:
+            if request_id := runs.get_routine(peer, name).request_id:
+                check_may_end(peer, turn, request_id, f"the reminder {name}")
             remove_routine(peer, name)
             record_action(peer, turn, _KIND, arguments, result=name, text=f"removed {name}")
 

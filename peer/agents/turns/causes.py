@@ -16,6 +16,7 @@ from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.agent_facts import list_named_people
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
@@ -264,8 +265,8 @@ def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
     message = find_message(peer, cause.subject)
     if message is None or not find_allowed_ids(peer, Action.WAKE, [message]):
         return True
-    if message.from_person and find_person_state(peer, message.from_person) == "removed":
-        return True  # The removal could not cancel a request that was still on its way.
+    if _lacks_colleagues_right(peer, message):
+        return True
     for hooks in list_hooks(TurnHooks):
         if message.kind in hooks.item_kinds:
             return not cause.is_served and hooks.is_stale(peer, message)
@@ -278,6 +279,18 @@ def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
     from peer.knowledge.questions.history import is_assigned_here
 
     return not is_assigned_here(peer, message.id)
+
+
+def _lacks_colleagues_right(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether `people` lists a sender's name, but the invitations say otherwise."""
+    if message.from_person:  # The removal could not cancel a request that was still on its way.
+        return find_person_state(peer, message.from_person) == "removed"
+    classifier = build_classifier(peer)
+    if not classifier.is_named_person(message.author):
+        return False
+    names = {peer.short_name(message.author), *classifier.list_users(message.author)}
+    listed = names.intersection(list_named_people(peer.home))
+    return all(find_person_state(peer, name) == "joined" for name in listed)  # PEOPLE-8.
 
 
 def _collect_items(peer: LocalPeer) -> None:

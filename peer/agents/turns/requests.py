@@ -13,8 +13,9 @@ from peer.agents.turns.store import LINKED, Cause, Request, TurnRecord, TurnStor
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.policy import is_from_owner
+from peer.trust.policy import build_classifier, is_from_owner
 from soma_protocol import HOUR_MS, canonical, limits
+from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import id_of_hash
 
 AGING_STEP_MS = HOUR_MS  # Each such time in the queue raises a request's priority by one level.
@@ -89,6 +90,33 @@ def is_asked_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
             if not body.get("is_forwarded"):
                 return True
     return False
+
+
+def check_may_end(
+    peer: LocalPeer, turn: TurnRecord, request_id: str, subject: str, approvers: Sequence[str] = ()
+) -> None:
+    """Keep a turn for another user from ending a part of a request that is not theirs (PEOPLE-9).
+
+    Args:
+        peer: The agent.
+        turn: Its running turn.
+        request_id: The request to which the part belongs.
+        subject: A noun phrase for the part.
+        approvers: The names of further people who may end it.
+
+    Raises:
+        HumanNeededError: The turn's requester may not end it.
+    """
+    store, classifier = peer.home[TurnStore], build_classifier(peer)
+    served, affected = store.find_request(turn.request_id), store.find_request(request_id)
+    if served is None or classifier.has_same_user(served.requester):
+        return
+    names = {peer.short_name(served.requester), *classifier.list_users(served.requester)}
+    is_requester = affected is not None and affected.requester == served.requester
+    if not is_requester and names.isdisjoint(approvers):
+        raise HumanNeededError(
+            f"{subject} belongs to a request of another person", "ask your owner to end it"
+        )
 
 
 def move_input(peer: LocalPeer, cause: Cause, request_id: str) -> Cause:

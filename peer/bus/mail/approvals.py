@@ -44,7 +44,7 @@ from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, Deci
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.members import find_epoch, has_left, is_stolen_key
-from peer.trust.people import load_people
+from peer.trust.people import list_joined, load_people
 from peer.trust.policy import build_classifier, list_own_machines
 from peer.trust.senders import SENDER_KIND
 from soma_protocol import canonical, limits, wire
@@ -381,9 +381,11 @@ def _select_for_machines(peer: LocalPeer, own_names: Sequence[str]) -> dict[str,
 
 
 def _find_approver(peer: LocalPeer, approval: Approval, machine: str) -> str:
-    """Return the approver to whom another user's machine belongs, or ""."""
+    """Return the approver to whom another user's machine belongs, or "" (PEOPLE-8)."""
     list_machines = build_classifier(peer).list_machines_of
-    return next((name for name in approval.approvers if machine in list_machines(name)), "")
+    taken = {person.name for person in list_joined(peer)}
+    names = (name for name in approval.approvers if name not in taken)
+    return next((name for name in names if machine in list_machines(name)), "")
 
 
 def _make_stamp(context: object, approval: Approval) -> str:

@@ -165,7 +165,7 @@ def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:
         drafts = [retried if each.id == draft.id else each for each in chat.load().drafts]
         outcome.commit(None if draft.failure_count else notice, drafts=drafts)
         return
-    receipt = describe_sent(chat.peer, sent)
+    receipt = describe_sent(chat.peer, sent, chat.person)
     if receipt == SENT and draft.is_follow_up and not draft.failure_count:
         outcome.commit()
         chat.bot.show_typing()

@@ -124,7 +124,7 @@ def remove_person(host: LocalPeer, name: str) -> tuple[list[str], list[str]]:
         save_people_entries(host, host.address, "", [removed])
     share_targets(host)
     board = load_board(host)
-    ids = [request.id for request in board.requests if request.sender == name]
+    ids = [request.id for request in board.list_of_person(name)]
     cancelled = []
     for request_id in ids:
         with suppress(SomaError):  # It is reported as a gap.

@@ -61,7 +61,7 @@ def _list_requests(chat: Chat) -> tuple[list[RequestSummary], bool]:
     """Return the person's open requests, and whether some may be missing."""
     refresh_copies(chat.peer)
     board = load_board(chat.peer)
-    return [each for each in board.requests if each.sender == chat.person], bool(board.gaps)
+    return board.list_of_person(chat.person), bool(board.gaps)
 
 
 def _format_requests(chat: Chat) -> str:
