@@ -14,7 +14,7 @@ MailState = Literal[
     "queued",  # It is new in a watched folder, and only its sender and references are known.
     "received",  # It is the input of a request.
     "found",  # A turn has searched for it, and it has started none.
-    "manual",  # The owner has sent it by hand, in the thread of a request.
+    "manual",  # It is in Sent, and the agent has no record of sending it.
     "sending",  # The agent may have sent it.
     "sent",
     "draft",

@@ -76,5 +76,7 @@ def describe_author(mail: StoredMail) -> str:
     """Return a phrase such as "from ADDRESS" about a mail in a thread."""
     if mail.is_incoming:
         return f"from {mail.author}"
-    author = "the owner, by hand," if mail.state == "manual" else "the agent"
-    return f"from {author} to {', '.join(mail.correspondents)}"
+    recipients = ", ".join(mail.correspondents)
+    if mail.state == "manual":
+        return f"from this mailbox to {recipients} (in Sent, but not on record as the agent's)"
+    return f"from the agent to {recipients}"

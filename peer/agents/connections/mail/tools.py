@@ -25,12 +25,13 @@ _DESCRIPTIONS = {
     "cc": "Addresses, separated by commas",
     "text": "Plain text, with the greeting and the signature",
 }
+_SEARCH_DESCRIPTIONS = _DESCRIPTIONS | {"to": "A part of a recipient's name or address"}
 # The description, the required arguments and the optional ones.
 _TOOLS: dict[str, tuple[str, tuple[str, ...], tuple[str, ...]]] = {
     "search": (
         "List the newest mails that match, in the inbox or another folder.",
         (),
-        ("query", "from", "subject", "since", "folder"),
+        ("query", "from", "to", "subject", "since", "folder"),
     ),
     "read": ("Return the whole of a mail, and save its attachments.", ("id",), ()),
     "draft": (
@@ -56,20 +57,21 @@ _TOOLS: dict[str, tuple[str, tuple[str, ...], tuple[str, ...]]] = {
 def list_tools(connection: Connection) -> list[Tool]:
     """Return the tools of a mailbox. Without an SMTP server, none of them sends."""
     return [
-        Tool(name, description, _build_schema(required, optional), name in READING_TOOLS)
+        Tool(name, description, _build_schema(name, required, optional), name in READING_TOOLS)
         for name, (description, required, optional) in _TOOLS.items()
         if connection.smtp or name not in SENDING_TOOLS
     ]
 
 
-def _build_schema(required: Sequence[str], optional: Sequence[str]) -> dict[str, Any]:
+def _build_schema(tool: str, required: Sequence[str], optional: Sequence[str]) -> dict[str, Any]:
+    descriptions = _SEARCH_DESCRIPTIONS if tool == "search" else _DESCRIPTIONS
     properties: dict[str, Any] = {}
     for name in (*required, *optional):
         properties[name] = {"type": "string"}
         if name == "attachments":
             properties[name] = {"type": "array", "items": properties[name], "description": "Paths"}
-        elif name in _DESCRIPTIONS:
-            properties[name]["description"] = _DESCRIPTIONS[name]
+        elif name in descriptions:
+            properties[name]["description"] = descriptions[name]
     return {"type": "object", "properties": properties, "required": list(required)}
 
 
@@ -97,19 +99,20 @@ def normalize_mail_arguments(call: Call) -> Call:
         raise UsageError(f"the argument {missing[0]} is missing", usage)
     order = ("to", "cc", "subject", "text", "attachments")  # As a person reads a mail.
     names = [*(name for name in order if name in given), *sorted(given.keys() - set(order))]
-    arguments = {name: _normalize_value(name, given[name]) for name in names}
+    arguments = {name: _normalize_value(call.method, name, given[name]) for name in names}
     return call._replace(data=json.dumps(arguments, ensure_ascii=False))
 
 
-def _normalize_value(name: str, value: object) -> str | list[str]:
-    texts: list[Any] = value if isinstance(value, list) and name in _LISTS else [value]
+def _normalize_value(tool: str, name: str, value: object) -> str | list[str]:
+    is_list = name in _LISTS and tool != "search"
+    texts: list[Any] = value if isinstance(value, list) and is_list else [value]
     if not all(isinstance(text, str) for text in texts):
         raise UsageError(f"the argument {name} has the wrong type", "give a text")
     if name == "text":
         return str(value)
     if any(re.search(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]", text) for text in texts):
         raise UsageError(f"{name} has a line break or a control character", "give one line")
-    if name in ("to", "cc"):
+    if is_list and name in ("to", "cc"):
         addresses = _parse_addresses(name, ",".join(texts))
         return addresses if addresses[1:] else addresses[0]
     if any(len(text) > _MAX_LINE_CHARS for text in texts):

@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import NamedTuple, TypeVar
 
 from peer.agents.connections.mail.store import StoredMail
+from peer.agents.connections.mail.threads import OWN_STATES
 from peer.agents.connections.mailbox.imap import ImapSession, MailEntry
 from peer.agents.connections.mailbox.login import LoginRejectedError, MailLogin
 from peer.agents.connections.mailbox.parsing import ParsedMail, parse_mail
@@ -127,9 +128,15 @@ def locate_mail(
         session.select(folder)
         for entry in _list_candidates(session, folder, mail):
             fetched = fetch_mail(agent, connection, session, folder, entry)
-            if fetched and fetched.record.id == mail.id:
+            if fetched and _is_same_mail(mail, fetched.record):
                 return fetched
     return None
+
+
+def _is_same_mail(stored: StoredMail, fetched: StoredMail) -> bool:
+    if stored.state in OWN_STATES:  # Its id is not a hash.
+        return fetched.message_id == stored.message_id
+    return fetched.id == stored.id
 
 
 def _list_candidates(session: ImapSession, folder: str, mail: StoredMail) -> Iterator[MailEntry]:

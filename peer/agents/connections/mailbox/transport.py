@@ -8,8 +8,8 @@ from contextlib import suppress
 from typing import Any
 
 from peer.agents.connections.mail.holds import require_mail
-from peer.agents.connections.mail.store import MailState, MailStore
-from peer.agents.connections.mail.threads import describe_author
+from peer.agents.connections.mail.store import MailState, MailStore, StoredMail
+from peer.agents.connections.mail.threads import OWN_STATES, describe_author
 from peer.agents.connections.mail.tools import list_tools
 from peer.agents.connections.mailbox.account import (
     FetchedMail,
@@ -139,6 +139,7 @@ class MailTransport:
         entries, total = session.search(
             text=arguments.get("query", ""),
             sender=arguments.get("from", ""),
+            to=arguments.get("to", ""),
             subject=arguments.get("subject", ""),
             since=arguments.get("since", ""),
             limit=MAX_FOUND_MAILS,
@@ -152,6 +153,9 @@ class MailTransport:
                 continue
             mail, parsed, _ = fetched
             with self._agent.home.transaction():
+                if state == "manual" and (own := self._find_own_mail(mail.message_id)):
+                    mail = own._replace(folder=folder, uid=mail.uid, size=mail.size)
+                    self._store.save(mail)
                 known = self._store.find(mail.id)
                 if known is None or (known.state == "received" and not known.size):  # It is pruned.
                     # With a thread, a reply to it is held for the mails that follow it.
@@ -168,6 +172,10 @@ class MailTransport:
         unsearched = [name for name in session.list_folders() if name != folder]
         return {"mails": rows, "total": total, "folder": folder, "folders_not_searched": unsearched}
 
+    def _find_own_mail(self, message_id: str) -> StoredMail | None:
+        mails = self._store.list_by_message_id(self._connection.name, [message_id])
+        return next((mail for mail in mails if mail.state in OWN_STATES), None)
+
     def _locate_mail(self, session: ImapSession, mail_id: str) -> FetchedMail:
         mail = require_mail(self._agent, self._connection, mail_id)
         fetched = locate_mail(self._agent, self._connection, session, mail, session.list_folders())
@@ -181,7 +189,7 @@ class MailTransport:
         mail = require_mail(self._agent, self._connection, mail_id)
         with self._agent.home.transaction():
             self._store.record_read(request_id, mail.id)
-        if mail.state in ("sending", "sent"):
+        if mail.state in OWN_STATES and not mail.uid:  # No search has found its copy.
             return Reply(f"A mail {describe_author(mail)}\nSubject: {mail.subject}\n\n{mail.text}")
         parsed = self._locate_mail(session, mail_id).parsed
         files = [ReplyFile(file.name, file.data) for file in parsed.attachments]

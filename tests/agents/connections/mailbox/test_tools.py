@@ -463,3 +463,38 @@ def test_turn_that_may_answer_unasked_is_not_shown_the_replies_to_others(desk, h
     desk.run()
     desk.ask("Which door code has Mrs Smith?")
     assert ["ZQ123" in prompt for prompt in desk.team.prompts["host"][1:]] == [False, True]
+
+
+def test_search_of_sent_finds_a_recipients_mail_under_the_id_of_its_sending(desk: MailDesk) -> None:
+    """MAIL-11."""
+    desk.define("send", "move", routines=())
+    desk.deliver("Hello.", folder="Sent", sender=desk.servers.address, To=OTHER)
+    mail = {"to": GUEST, "subject": "Map", "text": "Here.", "attachments": [__file__]}
+    results: list[Any] = []
+
+    def send(turn: Turn) -> str:
+        results.append(json.loads(turn.call("mail", "send", data=mail))["id"])
+        return "NO_REPLY"
+
+    def file_away(turn: Turn) -> str:
+        results.extend(row["id"] for row in search(turn, folder="Sent", to="guest@"))
+        results.append(len(turn.call("mail", "read", data={"id": results[0]}).files))
+        turn.call("mail", "move", data={"id": results[0], "folder": "Archive"})
+        return "NO_REPLY"
+
+    desk.deliver("Old.", folder="Archive")
+    for desk.act in (send, file_away):
+        desk.ask("Go on.")
+    assert results[1:] == [results[0], 1]
+    assert len(desk.servers.list_mails("Archive")) == 2
+
+
+def test_unrecorded_mail_in_sent_is_not_attributed_to_the_owner(desk: MailDesk) -> None:
+    """MAIL-11."""
+    first = desk.deliver("Hello.")
+    desk.run()
+    desk.deliver("At four.", first, folder="Sent", sender=desk.servers.address, To=GUEST)
+    desk.deliver("Thanks.", first)
+    desk.run(2)
+    [quoted] = [row for row in desk.briefings[-1].mail_history if "At four." in row.text]
+    assert "owner" not in quoted.text
