@@ -33,6 +33,7 @@ from peer.agents.briefing.models import (
     TurnInsight,
     TurnMessage,
 )
+from peer.agents.connections.doubt import describe_lost_limit
 from peer.agents.connections.results import CORRECTION_NOTICE, MAX_REPLY_CHARS
 from peer.agents.connections.states import format_call, format_correction
 from peer.agents.connections.store import CALL
@@ -237,7 +238,7 @@ def format_briefing(
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
         ("values", "Values, which no request overrides", map(quote_request, briefing.values)),
-        ("connections", "Connections", _format_connections(config.connections)),
+        ("connections", "Connections", _format_connections(peer, config.connections)),
         # `split_briefing` divides the text here.
         ("team", "Team", map(_format_teammate, briefing.team)),
         ("now", "Now", [f"It is {now}. You have {budget} left for today."]),
@@ -513,7 +514,7 @@ def _list_calls(connection: Connection) -> list[str]:
     return [f"{command} (its tools)", f"{command} TOOL --data JSON"]
 
 
-def _format_connections(connections: Sequence[Connection]) -> Iterator[str]:
+def _format_connections(peer: LocalPeer, connections: Sequence[Connection]) -> Iterator[str]:
     if connections:
         yield _CONNECTION_RULES
     for connection in connections:
@@ -522,7 +523,10 @@ def _format_connections(connections: Sequence[Connection]) -> Iterator[str]:
         free = ", ".join(connection.reads)
         yield f"{connection.name}: {kind}.{f' Free to read: {free}.' if free else ''}"
         for rule in connection.allow:
-            yield f"Allowed without approval: {truncate(describe_rule(rule), _RULE_CHARS)}."
+            label = "Allowed without approval"
+            if lost_limit := describe_lost_limit(peer, rule):
+                label = f"Needs approval for now (its daily limit counts as {lost_limit})"
+            yield f"{label}: {truncate(describe_rule(rule), _RULE_CHARS)}."
         if connection.approvers:
             yield f"Its held calls can also be approved by {', '.join(connection.approvers)}."
         if connection.description:

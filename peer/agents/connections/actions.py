@@ -288,12 +288,14 @@ class RecentAction(JsonModel):
         at: The time of its latest outcome, in ISO 8601.
         action: The call with its arguments, which only the owner may see. Its outcome is `done`,
             `refused` or `unknown`, and `describe` gives its line.
+        is_repeat_denied: Whether its outcome is unknown, and a person has decided to leave it so.
     """
 
     agent: str
     request: str
     at: str
     action: MessageAction
+    is_repeat_denied: bool
 
 
 def list_recent_actions(agent: LocalPeer, since_ms: int) -> list[RecentAction]:
@@ -309,5 +311,6 @@ def list_recent_actions(agent: LocalPeer, since_ms: int) -> list[RecentAction]:
             turn = agent.home[TurnStore].find_turn(call.turn_id)
             action = MessageAction(**wire.dump(describe_call(agent, call)))
             at = format_timestamp(call.changed_at)
-            actions.append(RecentAction(agent.name, turn.request_id if turn else "", at, action))
+            request_id = turn.request_id if turn else ""
+            actions.append(RecentAction(agent.name, request_id, at, action, call.state == "denied"))
     return actions

@@ -23,13 +23,15 @@ from collections.abc import Callable
 from peer.agents.connections.states import store_call
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import Call
+from peer.agents.definition.config import Rule
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.turns.succession import mark_first_run, may_be_begun
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
-from peer.home.text import format_timestamp
+from peer.home.text import format_minute, format_timestamp
 from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS
 
 _REWORDED = "it could repeat an earlier call of this request in other words"
 _REPEATED = "an identical call was already made for this request"
@@ -125,6 +127,22 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     for cause in home[TurnStore].list_causes("awaited"):
         if cause.kind == CALL and store.find(cause.subject) is None:
             home[TurnStore].save_cause(cause._replace(state="arrived"))
+
+
+def find_renewal_time(agent: LocalPeer) -> int:
+    """Return the wall-clock time until which a loss of records uses up all limits, or 0."""
+    lost_until_ms = agent.home.state.get(state_keys.CALLS_LOST_UNTIL)
+    renewed_at = lost_until_ms + DAY_MS
+    return renewed_at if lost_until_ms and renewed_at > agent.clock.wall_ms() else 0
+
+
+def describe_lost_limit(agent: LocalPeer, rule: str | Rule) -> str:
+    """Return a phrase if a rule lets no call pass after a loss of records, or else "" (CALL-33)."""
+    is_limited = isinstance(rule, Rule) and bool(rule.per_day or rule.summed_fields)
+    if not (is_limited and (renewed_at := find_renewal_time(agent))):
+        return ""
+    until = format_minute(format_timestamp(renewed_at))
+    return f"used up until {until} UTC, because records of calls may be lost"
 
 
 def doubt_until_admission(agent: LocalPeer) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from peer.agents.connections.doubt import describe_lost_limit, find_renewal_time
 from peer.agents.connections.fields import Field, dump_values, parse_fields
 from peer.agents.connections.matching import HARMLESS_HEADERS, measure_usage
 from peer.agents.connections.permissions import CALLS_PER_DAY, covers_target
@@ -19,8 +20,7 @@ from peer.agents.definition.editing import set_rule
 from peer.agents.definition.mailboxes import list_mailbox_risks
 from peer.agents.definition.rules import describe_rule, hash_rule
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
-from peer.home.text import format_count, format_minute, format_timestamp, one_line
+from peer.home.text import format_count, one_line
 from peer.trust.approvals.fields import format_value
 from peer.trust.approvals.kinds import RULE_KIND, build_approval, format_id
 from peer.trust.approvals.store import Approval, DecisionOptions
@@ -32,11 +32,7 @@ def load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | N
     """Return the `history` for `match_call`. It is empty for a connection that sets no limit."""
     if all(isinstance(rule, str) for rule in connection.allow):
         return []
-    since_ms = agent.clock.wall_ms() - DAY_MS
-    lost_until_ms = agent.home.state.get(state_keys.CALLS_LOST_UNTIL)
-    if lost_until_ms and lost_until_ms > since_ms:
-        return None
-    return _list_past_calls(agent, connection)
+    return None if find_renewal_time(agent) else _list_past_calls(agent, connection)
 
 
 def _list_past_calls(agent: LocalPeer, connection: Connection) -> list[PastCall]:
@@ -45,12 +41,9 @@ def _list_past_calls(agent: LocalPeer, connection: Connection) -> list[PastCall]
 
 def describe_usage(agent: LocalPeer, connection: Connection, rule: str | Rule) -> str:
     """Return a phrase that says how much of a rule the last 24 hours have used."""
-    is_limited = isinstance(rule, Rule) and bool(rule.per_day or rule.summed_fields)
-    history = load_history(agent, connection) if is_limited else _list_past_calls(agent, connection)
-    if history is None:
-        until = format_timestamp(agent.home.state.get(state_keys.CALLS_LOST_UNTIL) + DAY_MS)
-        return f"used up until {format_minute(until)} UTC, because records of calls may be lost"
-    usage = measure_usage(rule, connection, history)
+    if lost_limit := describe_lost_limit(agent, rule):
+        return lost_limit
+    usage = measure_usage(rule, connection, _list_past_calls(agent, connection))
     phrases = [format_count(usage.call_count, "call")]
     if isinstance(rule, Rule):
         if rule.per_day:

@@ -49,9 +49,14 @@ INTERRUPTED = "its process ended before the reply came"
 MAX_JOURNAL_CHARS = 2_000
 MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
 _MAX_REFUSAL_CHARS = 400  # Of a reply that is no result.
-_NOT_RESENT = (
+_WITHDRAWN_IN_DOUBT = (
     "It was sent and no result came, so it MAY HAVE TAKEN EFFECT; check that by reading. It is not"
-    " sent again, because"
+    " sent again, because it was withdrawn"
+)
+# A denial does not say that the call has taken effect: the owner may no longer want it.
+_DENIED_IN_DOUBT = (
+    "No result came, and {decider} has decided that it is not sent again. That is the usual"
+    " decision if it has taken effect, but only the service can confirm that it has"
 )
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
@@ -107,8 +112,8 @@ def describe_outcome(call: StoredCall) -> str:
     decider = call.decided_by or THE_OWNER
     description = _DESCRIPTIONS[call.state].format(decider=decider)
     if call.is_in_doubt and call.state not in OPEN_STATES:
-        cause = f"{decider} has decided so" if call.state == "denied" else "it was withdrawn"
-        description = f"{_NOT_RESENT} {cause}"
+        template = _DENIED_IN_DOUBT if call.state == "denied" else _WITHDRAWN_IN_DOUBT
+        description = template.format(decider=decider)
     elif call.is_retrying:
         description = _RETRYING
     elif call.is_queued:

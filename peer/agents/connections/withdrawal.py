@@ -40,9 +40,15 @@ def withdraw_call(agent: LocalPeer, id: str) -> StoredCall:
         call = _find_call(agent, id.lower())
         if call.state == "withdrawn":
             return call
+        if call.state == "unknown":
+            raise UsageError(
+                f"call {id[:8]} may have taken effect, so only your owner or an approver decides "
+                "whether it is sent again",
+                "check by reading whether it has, and tell your owner what you found",
+            )
         if call.state != "held":
             raise UsageError(
-                f"call {call.id[:8]} is approved or may have been made, so it cannot be withdrawn",
+                f"call {id[:8]} is approved or may have been made, so it cannot be withdrawn",
                 "check its result before you make another in its place",
             )
         connection = find_connection(agent, call.connection)

@@ -30,7 +30,7 @@ class Change(NamedTuple):
         at: Its time in ISO 8601.
         agent: The name of the agent that made it.
         request: The id of its request, or "".
-        outcome: That of a call, `undone` for files that were taken back, or else `done`.
+        outcome: A call's label, `undone` for files that were taken back, or else `done`.
         text: One line about it.
         is_call: Whether it is a call.
     """
@@ -74,7 +74,8 @@ def _list_changes(since_ms: int, agent: LocalPeer) -> list[Change]:
         call = each.action
         text = one_line(f"{call.connection} {call.call} {call.arguments or ''}", _MAX_CALL_CHARS)
         text += f" ({call.remark})" if call.remark else ""
-        changes.append(Change(each.at, agent.name, str(each.request), call.outcome, text, True))
+        outcome = "no reply, repeat denied" if each.is_repeat_denied else call.outcome
+        changes.append(Change(each.at, agent.name, str(each.request), outcome, text, True))
     # A turn that began yesterday may have ended today.
     for turn in agent.home[TurnStore].list_turns_since(since_ms - DAY_MS):
         if turn.changes and (at_ms := turn.ended_at or turn.started_at) >= since_ms:

@@ -407,7 +407,9 @@ def test_description_of_a_closed_call_in_doubt_warns_of_its_effect(till: Till) -
             call = till.stored._replace(state=state, send_count=send_count, reason="too late.")
             text = states.describe_outcome(call)
             is_warned = bool(send_count) and state in ("denied", "withdrawn")
-            assert ("MAY HAVE" in text, text.endswith(": too late.")) == (is_warned, True)
+            assert text.endswith(": too late.")
+            assert ("taken effect" in text.lower()) == is_warned
+            assert ("MAY HAVE" in text) == (is_warned and state == "withdrawn")
 
 
 def test_rejected_credentials_are_reported_once_until_a_call_works(till: Till) -> None:

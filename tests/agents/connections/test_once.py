@@ -439,3 +439,13 @@ def test_revoked_rule_ends_the_retries_of_its_call(till: Till) -> None:
     till.define(replace(IDEMPOTENT, allow=()))
     send_due(till, 30_000)
     assert (len(till.sent), till.stored.state) == (1, "unknown")
+
+
+def test_refusal_to_withdraw_an_unknown_call_repeats_the_given_id(till: Till) -> None:
+    """CALL-11."""
+    till.outcomes.append(fail_with(500))
+    till.call()
+    given_id = states.compute_approval_id("clerk", till.stored)[:8]
+    with pytest.raises(UsageError, match=given_id) as refusal:
+        withdraw_call(till.office.caller, given_id)
+    assert "owner" in refusal.value.remedy

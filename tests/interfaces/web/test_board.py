@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.connections.transport import NoReplyError
 from peer.agents.runner import lifecycle
 from peer.agents.snapshots.changes import FileChange, TurnChanges, save_changes
 from peer.agents.turn import TurnFunction, run_turn_in_process
@@ -160,3 +162,19 @@ def test_request_that_no_agent_has_is_counted_and_has_a_page(laptop: Machine) ->
     laptop("squad", "add", "crew", "clerk")
     [offer_id] = laptop("send", "crew", *ask[2:], "--open").json["ids"]
     assert "/run/request/cancel" in web.get(f"/requests/{offer_id}")
+
+
+def test_unknown_call_is_no_longer_marked_once_its_repeat_is_denied(laptop: Machine) -> None:
+    def is_marked() -> bool:
+        page = WebClient(laptop).log_in().get("/")
+        section = page.partition('id="changes"')[2].partition("</section>")[0]
+        assert "/refunds" in section
+        return 'data-state="unknown"' in section
+
+    laptop("send", "clerk", "Refund.", "--kind", "question")
+    with mock.patch.object(AcceptingService, "send", side_effect=NoReplyError("it closed")):
+        take_turn(laptop, lambda turn: str(turn.call("shop", "POST", "/refunds")))
+    assert is_marked()
+    [approval] = laptop("approve", "--json").json
+    laptop("approve", approval["id"], "--deny")
+    assert not is_marked()
