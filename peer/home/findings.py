@@ -29,6 +29,10 @@ class Finding(NamedTuple):
     exit_code: int = 0
     fix: Callable[[], object] | None = None
 
+    def describe(self) -> str:
+        """Return the problem and then its fix, as one line."""
+        return "; ".join(filter(None, [self.text, self.remedy]))
+
 
 Findings = Iterator[Finding]
 
@@ -80,11 +84,13 @@ def finding_from_error(check: str, error: SomaError) -> Finding:
 
 
 def apply_fixes(findings: list[Finding]) -> list[FixResult]:
-    """Run the automatic fix of each finding that has one, and return the outcomes."""
+    """Run the automatic fixes, once if findings share one, and return the outcomes."""
     results = []
+    applied = []
     for finding in findings:
-        if finding.fix is None:
+        if finding.fix is None or finding.fix in applied:
             continue
+        applied.append(finding.fix)
         try:
             finding.fix()
             error = None

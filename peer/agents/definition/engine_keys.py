@@ -19,11 +19,12 @@ from peer.agents.definition.engine_options import (
     parse_engine,
 )
 from peer.engines.sandbox.endpoints import can_relay, split_grant
-from peer.engines.sandbox.probe import find_sandbox_problem
+from peer.engines.sandbox.probe import find_sandbox_problem, install_srt
 from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.engines.selection.billing import describe_missing_price
 from peer.engines.selection.engines import get_engine
 from peer.engines.settings import WORK, check_host_names
+from peer.home.findings import Findings, finding_critical
 from peer.home.local_peer import LocalPeer
 from peer.platform.drives import is_inside
 from soma_protocol.errors import UsageError
@@ -170,6 +171,19 @@ def check_sandbox(config: AgentConfig, request: AgentRequest) -> None:
             f"the sandbox does not work ({problem.description})",
             f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
         )
+
+
+def check_runner(host: LocalPeer, name: str, config: AgentConfig) -> Findings:
+    """Yield a failure for each thing that a machine lacks for any turn of an agent (BACKUP-9)."""
+    check, verdict = f"turns {name}", f"{name} can take no turn"
+    problems = [find_engine_problem(host, parse_engine(entry).engine) for entry in config.engines]
+    for text in dict.fromkeys(problems) if all(problems) else ():
+        cause, _, remedy = text.partition("; ")
+        yield finding_critical(check, f"{verdict}: {cause}", remedy)
+    if config.has_sandbox and (problem := find_sandbox_problem(host)):
+        text = f"{verdict}: its engine needs a sandbox ({problem.description})"
+        fix = install_srt if problem.is_installable else None
+        yield finding_critical(check, text, problem.remedy, fix)
 
 
 def describe_sandbox(host: LocalPeer, config: AgentConfig) -> Iterator[str]:

@@ -125,7 +125,7 @@ def find_missing_programs() -> list[SandboxProblem]:
         problems.append(SandboxProblem(f"not installed: {', '.join(missing)}", remedy))
     if not find_srt():
         can_install = find_program("npm") is not None
-        remedy = f"install {SRT_PACKAGE} with npm"
+        remedy = SANDBOX_REMEDY
         if not can_install:
             remedy = "install Node.js 20.11 or newer with npm, then run `peer doctor --fix`"
         problems.append(SandboxProblem("not installed: sandbox-runtime (srt)", remedy, can_install))
@@ -152,7 +152,7 @@ def run_probe(peer: LocalPeer) -> SandboxProblem | None:
         and not run_command([srt, "--version"], _PROBE_TIMEOUT_S, None, os.environ).error
     )
     if not is_intact and find_program("npm"):
-        return SandboxProblem(description, f"install {SRT_PACKAGE} with npm", True)
+        return SandboxProblem(description, SANDBOX_REMEDY, True)
     return SandboxProblem(description, "see the requirements in docs/security.md")
 
 

@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager, suppress
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.description import describe_grants, describe_routines, list_people_risks
+from peer.agents.readiness import check_hosted_agents
 from peer.agents.repair import repair_peer
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.status import list_approved_grants
@@ -60,10 +61,12 @@ class Resumption:
     Attributes:
         absent_agents: The machine of each of the owner's agents that is not restored, by name.
         warnings: A sentence for each thing that is left to do.
+        obstacles: A sentence, with the fix, for each thing that keeps an agent from working.
     """
 
     absent_agents: dict[str, str]
     warnings: list[str]
+    obstacles: list[str]
 
 
 def list_restored_folders(home: str) -> list[str]:
@@ -189,7 +192,8 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
     for folder in machine_folders:
         with _open(folder) as host:
             warnings += _list_bot_problems(host)
-    return Resumption(absent_agents, warnings)
+    findings = check_hosted_agents(paths.list_identities(home, "peers"))
+    return Resumption(absent_agents, warnings, [finding.describe() for finding in findings])
 
 
 def _describe_absence(host: LocalPeer, name: str, machine: str) -> str:

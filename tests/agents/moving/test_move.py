@@ -11,9 +11,11 @@ from unittest.mock import Mock
 import pytest
 
 from peer import Turn
+from peer.agents.definition import engine_keys
 from peer.agents.hosting import join_agent
 from peer.agents.routines.files import collect_files
 from peer.bus.mail.send import send_items
+from peer.engines.sandbox.probe import SandboxProblem
 from peer.home.storage import Home, state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import ShareDeniedError
@@ -271,3 +273,17 @@ def test_old_handover_counts_only_if_its_machine_confirms_it(shop: Shop, is_resu
         with shop.lose_copies():
             shop.server("agent", "resume", "books")
     assert shop.move(living=None if is_resumed else shop.server)["copy"]["is_final"] != is_resumed
+
+
+def test_move_ends_by_naming_a_missing_sandbox(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """BACKUP-9."""
+    problems: list[SandboxProblem] = []
+    monkeypatch.setattr(engine_keys, "find_sandbox_problem", lambda _: next(iter(problems), None))
+    for key, value in (("url", "http://127.0.0.1:9/v1"), ("model", "small")):
+        for machine in (shop.server, shop.laptop):
+            machine("config", "set", f"providers.local.{key}", value)
+    shop.server("agent", "add", "books", "--engine", "local", "--yes")
+    shop.sync()
+    problems.append(SandboxProblem("none", "add one"))
+    [obstacle] = shop.move(living=shop.server)["obstacles"]
+    assert problems[0].remedy in obstacle

@@ -16,11 +16,16 @@ from unittest import mock
 import pytest
 
 from peer import Turn
+from peer.agents import readiness
+from peer.agents.briefing.prompt import format_briefing
 from peer.agents.connections.clients import open_transport, send_approved_calls
+from peer.agents.definition import engine_options
 from peer.agents.replication.copies import find_copy
 from peer.agents.runner import launcher
 from peer.agents.runner.launcher import start_turn
 from peer.channels.bots.accounts import list_accounts
+from peer.engines.sandbox import doctor as sandbox_doctor
+from peer.engines.sandbox import probe
 from peer.home import keychain, keys, marks
 from peer.home.clock import SystemEntropy
 from peer.interfaces.chat.pairing import pair_bot
@@ -531,3 +536,53 @@ def test_halt_since_the_backup_is_reported(site: Site) -> None:
 def test_short_passphrase_gets_a_warning(site: Site, passphrase: str, warns: bool) -> None:
     result = site.laptop("backup", str(site.file), "--passphrase-file", "-", stdin=passphrase)
     assert bool(result.stderr) == warns
+
+
+def test_restored_agent_is_not_promised_a_rule_whose_limit_is_used_up(site: Site) -> None:
+    """CALL-33."""
+
+    def is_promised(machine: Machine) -> bool:
+        ask(machine)
+        [briefing] = take_turns(machine)
+        with machine.open("books") as agent:
+            return "Allowed without approval" in format_briefing(agent, briefing)
+
+    assert is_promised(site.laptop)
+    site.back_up()
+    machine = site.replace_machine()
+    site.restore(machine, "--yes")
+    assert not is_promised(machine)
+
+
+@pytest.mark.parametrize("lack", ["sandbox", "engine"])
+def test_commands_name_what_the_new_machine_lacks_for_a_turn(
+    site: Site, monkeypatch: pytest.MonkeyPatch, lack: str
+) -> None:
+    """BACKUP-9."""
+    programs = site.base / "bin"
+    programs.mkdir()
+    for name in ("codex", "npm", "bwrap", "socat", "rg", "srt"):
+        (programs / name).touch(0o755)
+    monkeypatch.setenv("PATH", str(programs))
+    monkeypatch.setattr(probe, "find_srt", partial(shutil.which, "srt"))
+    for module in (probe, sandbox_doctor):
+        monkeypatch.setattr(module, "run_probe", lambda _: None)
+    for module in (engine_options, readiness):
+        monkeypatch.setattr(module, "lacks_login", lambda *_: False)
+    added = site.laptop("agent", "add", "books", "--engine", "codex", "--yes", "--json")
+    assert added.json["obstacles"] == []
+    site.back_up()
+    machine = site.replace_machine()
+    (missing := programs / ("srt" if lack == "sandbox" else "codex")).unlink()
+
+    restored = machine("restore", str(site.file), *site.options, "--yes", "--json")
+    [obstacle] = restored.json["obstacles"]
+    assert ("`peer doctor --fix`" if lack == "sandbox" else "codex") in obstacle
+    assert machine("agent", "add", "books", "--yes", "--json").json["obstacles"] == [obstacle]
+    checks = machine("doctor", "--json", code=1).json["checks"]
+    [failure] = [row for row in checks if row["severity"] == "critical"]
+    assert (failure["check"], failure["fixable"]) == ("turns books", lack == "sandbox")
+    missing.touch(0o755)
+    machine("agent", "pause", "books")
+    checks = machine("doctor", "--json").json["checks"]
+    assert [row["severity"] for row in checks if row["check"] == "turns books"] == ["warn"]

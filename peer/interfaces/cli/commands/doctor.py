@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from peer.agents.readiness import check_connections
+from peer.agents.readiness import check_hosted_agents
 from peer.engines.readiness import check_agents
 from peer.engines.sandbox.doctor import check_sandbox
 from peer.home.agent_facts import find_host_folder
@@ -73,7 +73,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
     findings = run_diagnostics(invocation.home, identities, SystemClock(), errors)
     findings += check_sandbox([entry for entry in identities if not find_host_folder(entry[0])])
     findings += check_agents(identities)
-    findings += check_connections(identities)
+    findings += check_hosted_agents(identities)
     for hooks in list_hooks(ServiceHooks):
         findings += hooks.diagnose(invocation.home, identities)
     return findings
@@ -106,7 +106,7 @@ def _format_findings(
         )
         if remedy:
             yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
-        if repair and not fix_results:
+        if repair and not fix_results and "--fix" not in remedy:
             yield f"{' ' * (name_width + 8)}→ `peer doctor --fix` applies this fix"
     problems = sum(finding.severity == "critical" for finding in findings)
     warnings = sum(finding.severity == "warn" for finding in findings)
@@ -115,6 +115,6 @@ def _format_findings(
     elif not is_set_up:
         yield "Not set up: no service, schedule or connected agent; run `peer setup`"
     elif warnings:
-        yield f"Everything is fine, apart from {format_count(warnings, 'warning')}"
+        yield f"{format_count(warnings, 'warning')} to read"
     else:
         yield "Everything is fine"

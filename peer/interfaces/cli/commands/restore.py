@@ -75,6 +75,7 @@ def command(
     is_paused = file is not None and not (yes or is_terminal(sys.stdin))
     lines = ["everything is paused", "next, once the old machine is off: peer restore"]
     absent_agents: dict[str, str] = {}
+    obstacles: list[str] = []
     if not is_paused:
         review = review_restore(home)
         try:
@@ -82,15 +83,20 @@ def command(
         except click.ClickException as error:
             raise click.ClickException("; ".join(lines)) from error
         resumption = confirm_restore(home, clock, SystemEntropy())
-        absent_agents = resumption.absent_agents
+        absent_agents, obstacles = resumption.absent_agents, resumption.obstacles
         for warning in resumption.warnings:
             output.print_warning(warning)
-        lines = ["the restore is finished", "next: peer tick --all, and then peer approve"]
+        lines = ["the restore is finished"]
+        if obstacles:
+            lines = ["the backup is restored, but your agents cannot do all of their work yet:"]
+            lines += (f"  {output.sanitize_line(text)}" for text in obstacles)
+        lines.append("next: peer tick --all, and then peer approve")
     directories = restoration.directories if restoration else {}
     value = {
         "paused": is_paused,
         "agents": {folder.partition(".")[0]: path for folder, path in directories.items()},
         "absent_agents": absent_agents,
+        "obstacles": obstacles,
         "omissions": restoration.omissions if restoration else [],
     }
     output.print_committed(invocation, value, lambda: lines)

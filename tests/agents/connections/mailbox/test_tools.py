@@ -466,7 +466,7 @@ def test_turn_that_may_answer_unasked_is_not_shown_the_replies_to_others(desk, h
 
 
 def test_search_of_sent_finds_a_recipients_mail_under_the_id_of_its_sending(desk: MailDesk) -> None:
-    """MAIL-11."""
+    """MAIL-12."""
     desk.define("send", "move", routines=())
     desk.deliver("Hello.", folder="Sent", sender=desk.servers.address, To=OTHER)
     mail = {"to": GUEST, "subject": "Map", "text": "Here.", "attachments": [__file__]}
@@ -490,7 +490,7 @@ def test_search_of_sent_finds_a_recipients_mail_under_the_id_of_its_sending(desk
 
 
 def test_unrecorded_mail_in_sent_is_not_attributed_to_the_owner(desk: MailDesk) -> None:
-    """MAIL-11."""
+    """MAIL-12."""
     first = desk.deliver("Hello.")
     desk.run()
     desk.deliver("At four.", first, folder="Sent", sender=desk.servers.address, To=GUEST)

@@ -14,7 +14,11 @@ from peer.agents.definition.description import (
     UNCONFINED_ANSWERS,
 )
 from peer.agents.definition.directory import DEFINITION_FILE
-from peer.agents.definition.engine_keys import list_engine_warnings, list_folder_omissions
+from peer.agents.definition.engine_keys import (
+    check_runner,
+    list_engine_warnings,
+    list_folder_omissions,
+)
 from peer.agents.definition.oauth import describe_missing_login
 from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
 from peer.agents.plan_description import describe_plan, list_plan_risks
@@ -242,7 +246,8 @@ def _finish_agent(
     missing_keys = plan.config.list_missing_keys(load_connection_secrets(plan.folder))
     warnings += (describe_missing_secret(name, key) for key in missing_keys)
     warnings += (describe_missing_login(name, connection) for connection in missing_logins)
-    for warning in (*omissions, *warnings):
+    obstacles = [finding.describe() for finding in check_runner(host, name, plan.config)]
+    for warning in (*omissions, *warnings, *obstacles):
         output.print_warning(prefix + warning)
     return dump_agent_config(plan.config) | {
         "name": name,
@@ -252,6 +257,7 @@ def _finish_agent(
         "changed": plan.has_changes,
         "missing_secrets": missing_keys,
         "missing_logins": missing_logins,
+        "obstacles": obstacles,
         "omissions": omissions,
         "servers": servers,
         "admitted": added.admit_command is None,

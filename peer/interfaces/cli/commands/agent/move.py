@@ -14,7 +14,7 @@ from peer.agents.connections.login_store import list_missing_logins
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
-from peer.agents.definition.engine_keys import list_engine_warnings
+from peer.agents.definition.engine_keys import check_runner, list_engine_warnings
 from peer.agents.definition.oauth import describe_missing_login
 from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
@@ -103,7 +103,8 @@ def move_command(
             warnings.append(f"{name} takes no turns yet: {obstacle}")
     warnings += (describe_missing_secret(name, key) for key in missing)
     warnings += (describe_missing_login(name, connection) for connection in missing_logins)
-    for warning in (*added.warnings, *warnings):
+    obstacles = [finding.describe() for finding in check_runner(host, name, config)]
+    for warning in (*added.warnings, *warnings, *obstacles):
         output.print_warning(warning)
     is_lost = plan is not None and member.active and not is_final and member.host != host.name
     # The short name of the first machine is also that of its steward.
@@ -114,6 +115,7 @@ def move_command(
         "directory": directory,
         "missing_secrets": missing,
         "missing_logins": missing_logins,
+        "obstacles": obstacles,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
         "revoke_command": revoke_command,
