@@ -18,6 +18,7 @@ from threading import Thread
 from typing import Any
 
 Json = dict[str, Any]
+TEXT_TOKENS = 1  # The conversation length that a text reports in Anthropic's stream.
 _numbers = count(1)
 
 
@@ -221,7 +222,7 @@ def _build_anthropic_message(answer: str | ToolCall) -> Json:
 
 def _build_anthropic_events(answer: str | ToolCall, model: str) -> Iterator[Json]:
     """Yield an answer as Anthropic's server-sent events."""
-    usage = {"input_tokens": getattr(answer, "tokens", 1), "output_tokens": 1}
+    usage = {"input_tokens": getattr(answer, "tokens", TEXT_TOKENS), "output_tokens": 1}
     block: Json = {"type": "text", "text": ""}
     delta: Json = {"type": "text_delta", "text": answer}
     if isinstance(answer, ToolCall):

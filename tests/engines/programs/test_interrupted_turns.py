@@ -158,3 +158,16 @@ def test_system_prompt_is_the_same_in_the_next_turn(account: AgentAccount, agent
             tools = json.dumps(json.loads(request.body)["tools"], indent=1)
             prefixes.append(tools + request.system[: request.system.index("ECHO")])
     assert prefixes[0].splitlines() == prefixes[1].splitlines()
+
+
+@pytest.mark.parametrize("agent", ["claude"])
+def test_answer_that_crosses_the_budget_is_kept(
+    account: AgentAccount, agent: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """COST-3."""
+    monkeypatch.setattr("tests.engines.programs.model.TEXT_TOKENS", 100_000)
+    clerk = EngineAgent(account)
+    with use_model(clerk, lambda request: "Refunded.", "--engine", agent, "--budget", "0.1"):
+        turn = clerk.ask(REQUEST)
+    assert (turn["outcome"], turn["cost"] > 0.1) == ("done", True), clerk.read_logs()
+    assert clerk.read_inbox()["answer"] == "Refunded."

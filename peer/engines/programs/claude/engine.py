@@ -128,13 +128,13 @@ class ClaudeEngine(Engine):
         self._rejection: Json = {}  # The limit that the last request exceeded, if any.
         self._failed_request: Json = {}  # The last message, if it stands for an error.
         self._plain_line = ""  # The last line that is no event. It may explain an early exit.
+        self._last_text: str | None = None  # None while the model owes a reply, or awaits a tool.
         self._needs_hooks = False
 
     def launch(self, turn: EngineRequest) -> Launch:
         """Return the command and environment that run one turn of Claude Code."""
-        self._rejection = {}
-        self._failed_request = {}
-        self._plain_line = ""
+        self._rejection, self._failed_request = {}, {}
+        self._plain_line, self._last_text = "", None
         self._needs_hooks = turn.has_hooks
         options = ["--print", "--verbose", "--permission-prompts", "none"]
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
@@ -261,14 +261,26 @@ class ClaudeEngine(Engine):
                 self._rejection = limit if limit.get("status") == "rejected" else {}
                 return EngineEvent(usage_windows=_list_usage_windows(limit))
             case "assistant":
+                step = _parse_assistant_event(event)
                 if not event.get("parent_tool_use_id"):  # A subagent's error is only a tool result.
                     self._failed_request = event if event.get("error") else {}
-                return _parse_assistant_event(event)
+                    self._last_text = None if step.calls else step.text
+                return step
             case "user":
+                if not event.get("parent_tool_use_id"):
+                    self._last_text = None if event.get("isReplay") else ""
                 return _parse_user_event(event)
             case "result":
-                return self._classify_result(_parse_result_event(event), event)
+                return self._classify_result(self._parse_result(event), event)
         return EngineEvent()
+
+    def _parse_result(self, event: Json) -> EngineEvent:
+        """Keep a finished answer that Claude Code calls an error for its cost alone (COST-3)."""
+        result = _parse_result_event(event)
+        ending = event.get("subtype"), event.get("stop_reason")
+        if ending == ("error_max_budget_usd", "end_turn") and self._last_text is not None:
+            return replace(result, answer=self._last_text, error="")
+        return result
 
     def _register_hooks(self, event: Json) -> str:
         """Return the request for hooks when Claude Code first announces itself, or else ""."""
