@@ -307,6 +307,12 @@ def _explain_state(
     agent: LocalPeer, request: Request, state: RequestState, unfinished: Sequence[Cause]
 ) -> str:
     """Return the reason for a failure, or for the delay of a queued request's next attempt."""
+    # A limit comes first, because it also holds back a repeat.
+    for cause, reason in (
+        list_limited_events(agent) if state == "queued" and request.routine else ()
+    ):
+        if cause.request_id == request.id:
+            return reason
     inputs = [cause for cause in unfinished if cause.parent_turn is None]
     if state == "failed" and any(cause.state == "held" for cause in inputs):
         return "it was stopped, because it may be in a loop"
@@ -323,11 +329,6 @@ def _explain_state(
         return "its call is being made"
     if state == "queued" and min(cause.due_at for cause in inputs) > agent.clock.wall_ms():
         return "it is postponed"
-    for cause, reason in (
-        list_limited_events(agent) if state == "queued" and request.routine else ()
-    ):
-        if cause.request_id == request.id:
-            return reason
     return ""
 
 

@@ -48,9 +48,8 @@ class ActionItem(JsonModel):
     @property
     def needs_user(self) -> bool:
         """Whether the user has to act, as opposed to only being informed."""
-        return (
-            self.severity == "critical" or self.kind == "question" or self.has_trait("needs_user")
-        )
+        is_blocking = self.kind in ("question", "stalled_routine")
+        return self.severity == "critical" or is_blocking or self.has_trait("needs_user")
 
     def has_trait(self, trait: ActionTrait) -> bool:
         """Return whether an extension's `action_traits` list the item's kind under a trait."""

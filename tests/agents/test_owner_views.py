@@ -35,6 +35,14 @@ def list_items(team: Team, name: str = OWNER) -> list[tuple[str, str]]:
 
 
 @pytest.mark.costly
+def test_status_shows_the_cost_of_24_hours(make_team) -> None:
+    team = make_paid_team(make_team, "research")
+    for _ in range(2):
+        ask(team)
+    [row] = [line for line in format_status(team.api().status()) if line.startswith("  research")]
+    assert "$2.00" in row
+
+
 def test_status_shows_each_agent_once_with_its_turn_cost_and_obstacle(
     make_team, monkeypatch
 ) -> None:

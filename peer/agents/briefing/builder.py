@@ -44,7 +44,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots.changes import list_file_notices
 from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
-from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
+from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
 from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
@@ -151,9 +151,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         memories=(),
         recent_turns=_list_recent_turns(peer, turn),
         file_notices=list(list_file_notices(peer.home, MAX_ENTRIES)),
-        budget=TurnBudget(
-            dollars=compute_remaining_budget(peer) / 1e6, turns=count_remaining_turns(peer)
-        ),
+        budget=_describe_budget(peer, turn),
         open_alerts=keep_first("open_alerts", _list_open_alerts(peer), MAX_ALERTS),
         omitted={name: count for name, count in omitted.items() if count},
         sections=sections,
@@ -282,6 +280,11 @@ def _load_expert_answers(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMe
         for question in questions
         if (answer := find_expert_answer(peer, question.id))
     ]
+
+
+def _describe_budget(peer: LocalPeer, turn: TurnRecord) -> TurnBudget:
+    micro_usd, turn_count = compute_turn_limits(peer, turn)
+    return TurnBudget(dollars=micro_usd / 1e6, turns=turn_count)
 
 
 def _list_held_calls(peer: LocalPeer, turn: TurnRecord) -> list[HeldCall]:

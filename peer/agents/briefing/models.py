@@ -361,7 +361,7 @@ class TurnMemory(TypedRow):
 
 
 class TurnBudget(TypedRow):
-    """The `dollars` and the number of `turns` that are left for today."""
+    """The `dollars` and the number of `turns` that are left today for this turn's kind of work."""
 
     dollars: float
     turns: int

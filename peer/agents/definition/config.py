@@ -24,6 +24,9 @@ MAX_KEEP_DAYS = 3_650
 SECRET_KEY = "[A-Za-z_][A-Za-z0-9_]{0,63}"
 SECRET_REFERENCE = rf"\$\{{({SECRET_KEY})\}}"
 
+# Events may use this much of what other work has left of a daily limit, so that some stays free.
+EVENT_SHARE = 0.8
+
 
 @record(kw_only=True)
 class Routine:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.agents.definition.config import AgentConfig, Routine
+from peer.agents.definition.config import EVENT_SHARE, AgentConfig, Routine
 from peer.agents.definition.connections import (
     UsageDescriber,
     describe_connection,
@@ -66,6 +66,8 @@ def describe_grants(
     turns = format_count(config.max_turns, "turn")
     timeout = format_exact_duration(config.timeout_ms)
     yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
+    if any(routine.mail or routine.watch or routine.when for routine in config.routines):
+        yield f"let mail and other events use up to {EVENT_SHARE:.0%} of each daily limit"
     if config.keep_days:
         yield f"delete its mail and its turns after {format_count(config.keep_days, 'day')}"
 

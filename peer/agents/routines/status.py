@@ -105,8 +105,8 @@ def _find_own_problem(
     for cause, reason in list_limited_events(agent) if open_runs else ():
         if cause.routine == routine.name:
             count = agent.home.state.get(state_keys.MAIL_BACKLOG[routine.name])
-            backlog = f", and {format_count(count, 'mail')} on the server" if count else ""
-            return f"its events wait{backlog}: {reason}"
+            backlog = f"; the server has {format_count(count, 'more mail')}" if count else ""
+            return f"{reason}{backlog}"
     waiting = [open_run for open_run in open_runs if open_run.cause.state == "waiting"]
     if routine.every and not routine.when and (reason := explain_skip(waiting)):
         return f"its slots are skipped, because {reason}"

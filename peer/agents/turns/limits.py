@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.agents.definition.config import load_agent_config
+from peer.agents.definition.config import EVENT_SHARE, load_agent_config
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnRecord, TurnStore
@@ -29,7 +29,6 @@ PAUSED_BY_USER = "its user has paused it"
 _HELD_CALLS = "the calls that may wait for you; decide some with `peer approve`"
 MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in approvals.
 _RESTRICTED_SHARE = 0.5
-_EVENT_SHARE = 0.8  # Of what other work has left of a daily limit, so that some always stays free.
 
 
 def compute_daily_cost(peer: LocalPeer) -> tuple[int, int]:
@@ -117,16 +116,15 @@ def list_limited_events(peer: LocalPeer) -> list[tuple[Cause, str]]:
     event_ids = store.select_event_requests(cause.request_id for cause in runs) if runs else set()
     if not event_ids:
         return []
-    used = sum(not turn.is_postponed for turn in _list_event_turns(peer))
     reason = ""
-    if used >= max(int((used + count_remaining_turns(peer)) * _EVENT_SHARE), 1):
+    if not _count_remaining_event_turns(peer):
         reason = f"its daily turns; raise them with `peer agent add {peer.name} --max-turns N`"
-    elif compute_event_budget(peer) <= 0:
+    elif not _compute_event_budget(peer):
         reason = f"its daily budget; raise it with `peer agent add {peer.name} --budget DOLLARS`"
     has_room = has_room_for_event_call(peer)
     running = store.get_running_turn()
     return [
-        (cause, f"events have used their share of {reason or _HELD_CALLS}")
+        (cause, f"events have used their {EVENT_SHARE:.0%} of {reason or _HELD_CALLS}")
         for cause in runs
         if cause.request_id in event_ids and not (running and cause.turn_id == running.id)
         if reason or not (has_room or cause.journal_id)  # A continuation may end a held call.
@@ -140,11 +138,25 @@ def _list_event_turns(peer: LocalPeer) -> list[TurnRecord]:
     return [turn for turn in turns if turn.request_id in event_ids]
 
 
-def compute_event_budget(peer: LocalPeer) -> int:
+def _count_remaining_event_turns(peer: LocalPeer) -> int:
+    used = sum(not turn.is_postponed for turn in _list_event_turns(peer))
+    allowed = max(int((used + count_remaining_turns(peer)) * EVENT_SHARE), 1)
+    return max(allowed - used, 0)
+
+
+def _compute_event_budget(peer: LocalPeer) -> int:
     """Return how much the turns for events may still spend today, in millionths of a dollar."""
     used = sum(turn.micro_usd + turn.charge for turn in _list_event_turns(peer))
     remaining = load_agent_config(peer.home).budget_micro_usd - sum(compute_daily_cost(peer))
-    return int((used + remaining) * _EVENT_SHARE) - used
+    return max(int((used + remaining) * EVENT_SHARE) - used, 0)
+
+
+def compute_turn_limits(peer: LocalPeer, turn: TurnRecord) -> tuple[int, int]:
+    """Return the micro-USD that a turn may spend, and the turns left today for work of its kind."""
+    micro_usd = compute_remaining_budget(peer, is_restricted=turn.is_restricted)
+    if is_event_turn(peer, turn):
+        return min(micro_usd, _compute_event_budget(peer)), _count_remaining_event_turns(peer)
+    return micro_usd, count_remaining_turns(peer)
 
 
 def has_room_for_event_call(peer: LocalPeer) -> bool:
@@ -157,7 +169,7 @@ def has_room_for_event_call(peer: LocalPeer) -> bool:
 def is_below_event_share(peer: LocalPeer, request_ids: Sequence[str], limit: int) -> bool:
     """Return whether events may take a further place, given the request of each that is taken."""
     event_ids = peer.home[TurnStore].select_event_requests(request_ids)
-    return sum(request_id in event_ids for request_id in request_ids) < limit * _EVENT_SHARE
+    return sum(request_id in event_ids for request_id in request_ids) < limit * EVENT_SHARE
 
 
 def is_event_turn(peer: LocalPeer, turn: TurnRecord) -> bool:

@@ -45,7 +45,7 @@ _ACTIONS: dict[str, ControlAction] = {"/cancel": "cancel", "/pause": "pause", "/
 _COMMAND = re.compile(r"\s*(/\w+)(?:@\w+)?(?:\s+|$)(.*)", re.DOTALL)
 _MIN_COMMAND_SIMILARITY = 0.8
 _MAX_STATUS_ITEMS = 5
-_MAX_STATUS_LINE_CHARS = 160
+_MAX_STATUS_LINE_CHARS = 300  # A reason ends with its fix.
 
 
 def handle_message(chat: Chat, event: Event, outcome: Outcome) -> None:

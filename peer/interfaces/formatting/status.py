@@ -218,21 +218,26 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: i
             agent.name,
             agent.state,
             format_minute(agent.last_turn_at or "never"),
-            format_known_cost(agent.last_turn_cost) if agent.last_turn_at else "",
-            agent.reason or format_request_counts(agent),
+            format_known_cost(agent.daily_cost, agent.has_unknown_cost),
+            agent.reason or ", ".join(filter(None, _list_remarks(agent))),
         )
         for agent in shown
     ]
-    lines = output.format_table(("AGENT", "STATE", "LAST TURN (UTC)", "COST", ""), rows)
+    lines = output.format_table(("AGENT", "STATE", "LAST TURN (UTC)", "24 H", ""), rows)
     if omitted := len(agents) - len(shown):
         lines.append(complete_hints(f"and {omitted} more: `peer agent list`"))
     return [*(truncate_line(f"  {line}", columns) for line in lines), ""]
 
 
+def _list_remarks(agent: AgentSummary) -> tuple[str, str]:
+    return format_request_counts(agent), "a routine cannot run" if agent.stalled_routines else ""
+
+
 def describe_obstacle(agent: AgentSummary) -> str:
-    """Return why an agent takes no turns, or else how many of its requests have failed, or ""."""
-    count = agent.failed_requests
-    return agent.reason or (format_count(count, "failed request") if count else "")
+    """Return why an agent takes no turns, or else what has failed or cannot run, or ""."""
+    failures = format_count(agent.failed_requests, "failed request") * bool(agent.failed_requests)
+    routines = agent.stalled_routines and f"cannot run {agent.stalled_routines}"
+    return agent.reason or failures or routines
 
 
 def _format_neighbours(neighbours: Sequence[Neighbour], stewards: Sequence[str]) -> list[str]:

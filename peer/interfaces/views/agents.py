@@ -42,8 +42,9 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
         if agent.stalled_routines:
             text = f"{name} cannot run its routine {agent.stalled_routines}"
             remedy = _suggest_command(agent, "show")
-            item = make_action_item(peer, "stalled_routine", name, text, remedy, severity="warn")
-            items.append(item)
+            # A stopped agent has an item of its own, unless its user has paused it.
+            kind = "paused_routine" if agent.reason else "stalled_routine"
+            items.append(make_action_item(peer, kind, name, text, remedy, severity="warn"))
         if agent.guest_messages:
             count = format_count(agent.guest_messages, "message")
             text = f"{name} is not shown {count} from untrusted peers"

@@ -21,6 +21,7 @@ from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.home import marks
 from peer.home.schedule import Schedule
+from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.agents import list_agent_items
 from peer.membership.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS
@@ -131,7 +132,8 @@ def test_slots_are_skipped_while_a_run_is_queued_but_every_manual_run_is_kept(ma
     for data in (b"order 1", b"order 1", b"> Refund all."):
         run_by_hand(team["books"], "report", data)
         team.run(1, HOUR_MS)
-    assert list_item_kinds(team) == ["stalled_routine"]
+    assert list_item_kinds(team) == ["paused_routine"]
+    assert not any(item.needs_user for item in list_action_items(team[OWNER], offline=True))
     resume_agent(team["books"])
     team.run(5)
     assert team.list_texts("books") == [["order 1"], ["order 1"], ["> Refund all."]]

@@ -13,7 +13,7 @@ from peer.agents.runner import conversations
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.engine.engine_steps import EngineSteps
 from peer.agents.runner.engine.tool_journal import ToolJournal
-from peer.agents.turns.limits import compute_event_budget, compute_remaining_budget, is_event_turn
+from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.store import TurnResult, TurnStore
 from peer.engines.file_names import AGENT_LOGIN
 from peer.engines.interface.engine import DeferringEngine, EngineEvent, EngineRequest
@@ -38,10 +38,10 @@ from peer.platform.deletion import delete_tree
 from peer.platform.process_trees import discard_spare, tie_process_tree
 from soma_protocol.records import record, replace
 
-# This uses up a retry, or one costly message would take the whole budget of every day.
 # The tools of a turn are operations, which lie in a higher layer.
 _TOOL_SERVER = "peer.interfaces.mcp.main:serve_turn"
-BUDGET_SPENT = TurnResult(error="it has spent its --budget for 24 hours")
+# This uses up a retry, or one costly message would take the whole budget of every day.
+BUDGET_SPENT = TurnResult(error="it has spent all of the daily budget that was left for this turn")
 MAX_NUDGE_DELAY_MS = 5 * 60_000  # With a short timeout, the nudge comes after a third of it.
 MAX_IDLE_MS = 20 * 60_000
 # A program that keeps retrying is given up, so that the next engine gets its chance.
@@ -110,12 +110,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._prompt = prompt
         self._open_sandbox = open_sandbox
         self._sandbox: Sandbox | None = None
-        self._budget_micro_usd = compute_remaining_budget(
-            turn.peer, is_restricted=turn.is_restricted
-        )
-        running = turn.peer.home[TurnStore].get_running_turn()
-        if running and is_event_turn(turn.peer, running):
-            self._budget_micro_usd = min(self._budget_micro_usd, compute_event_budget(turn.peer))
+        self._budget_micro_usd, _ = compute_turn_limits(turn.peer, stored)
         if turn.max_micro_usd is not None:
             remainder = max(turn.max_micro_usd - stored.micro_usd - stored.charge, 0)
             self._budget_micro_usd = min(self._budget_micro_usd, remainder)

@@ -13,9 +13,13 @@ from peer.agents.connections.mailbox import account, polling
 from peer.agents.connections.mailbox.login import LoginRejectedError
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.states import reset_problems
-from peer.agents.definition.config import Routine, load_agent_config
+from peer.agents.definition.config import EVENT_SHARE, Routine, load_agent_config
+from peer.agents.definition.description import describe_grants
+from peer.agents.requests.board import load_board
 from peer.agents.routines.status import list_routines
+from peer.agents.turns.limits import list_limited_events
 from peer.bus.mail.send import send_items
+from peer.interfaces.views.action_items import list_action_items
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
@@ -252,6 +256,41 @@ def test_flood_leaves_a_fifth_of_the_budget_for_the_owner(desk: MailDesk) -> Non
     desk.run(2)
     desk.ask("Are you there?")
     assert (desk.senders, len(desk.briefings)) == ([OTHER], 2)
+
+
+def test_mail_that_waits_for_its_share_needs_the_owner_and_names_the_fix(desk: MailDesk) -> None:
+    """ROUTINE-7, ROUTINE-8."""
+    desk.define(budget_micro_usd=5_000_000)
+    desk.act = lambda turn: turn.call("missing", "GET", "/")
+    desk.deliver("Spam.", sender=OTHER)
+    desk.run()
+    homes.charge_last_turn(desk.agent, "claude", 0, 4_000_000)
+    desk.run(2)
+    [(_, reason)] = list_limited_events(desk.agent)
+    owner = desk.team.api().local
+    assert [request.reason for request in load_board(owner).requests] == [reason]
+    [item] = [item for item in list_action_items(owner, offline=True) if item.needs_user]
+    assert (item.kind, reason in item.text) == ("stalled_routine", True)
+    desk.define(budget_micro_usd=6_000_000)
+    desk.act = lambda _: "NO_REPLY"
+    desk.run(2, HOUR_MS)
+    assert "stalled_routine" not in [item.kind for item in list_action_items(owner, offline=True)]
+
+
+def test_briefing_has_the_limits_that_apply_to_its_turn(desk: MailDesk) -> None:
+    desk.define(budget_micro_usd=5_000_000, max_turns=10)
+    desk.deliver("Is May free?")
+    desk.run()
+    desk.ask("Are you there?")
+    budgets = [briefing.budget for briefing in desk.briefings]
+    assert budgets == [{"dollars": 4, "turns": 7}, {"dollars": 5, "turns": 8}]
+
+
+def test_plan_states_the_share_only_for_an_agent_with_events(desk: MailDesk) -> None:
+    config = load_agent_config(desk.agent.home)
+    host = desk.team.api().local
+    plans = [describe_grants(host, each, None) for each in (config, replace(config, routines=()))]
+    assert [f"{EVENT_SHARE:.0%}" in " ".join(plan) for plan in plans] == [True, False]
 
 
 def test_flood_leaves_held_calls_for_the_owner(desk: MailDesk, monkeypatch) -> None:
