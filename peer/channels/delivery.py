@@ -18,6 +18,7 @@ from typing import NamedTuple
 from peer.bus.health.crash_log import log_crash
 from peer.channels.bots.base import SendError
 from peer.channels.notification import ChatHooks, Notification
+from peer.channels.read_marks import record_delivery
 from peer.channels.state_keys import NOTIFICATION_DUE_AT
 from peer.channels.target_state import Backoff, Progress, load_progress, save_progress
 from peer.home.extension_points import list_hooks
@@ -148,10 +149,12 @@ def _send_notification(
     entry: Notification,
     mask: Callable[[str], str],
 ) -> None:
-    def commit() -> None:
+    def commit(*, is_delivered: bool = False) -> None:
         progress.backoff, progress.has_worked = Backoff(), True
         with peer.home.transaction():
             save_progress(peer, channel.state_key, progress)
+            if is_delivered and channel.is_chat and not channel.person:
+                record_delivery(peer, channel.state_key, entry)
 
     def send_rest() -> None:
         requests = _prepare_requests(peer, channel, entry)
@@ -164,8 +167,10 @@ def _send_notification(
     if (text := mask(entry.text)) != entry.text:  # Nobody may approve what is partly hidden.
         entry = entry._replace(text=text, approval=None)
     entry = entry._replace(actions=tuple(map(mask, entry.actions)))
+    is_delivered = False
     try:
         send_rest()
+        is_delivered = True
     except SendError as error:
         is_stuck = progress.backoff.measure_ms(peer.clock.wall_ms()) >= _MAX_BLOCKING_MS
         if not (error.is_permanent or (is_stuck and not error.retry_after_ms)):
@@ -174,9 +179,10 @@ def _send_notification(
         if not error.is_permanent:  # An outage may have ended just before the notice.
             with suppress(SendError):
                 send_rest()
+                is_delivered = True
     progress.parts.pop(entry.key, None)
     progress.sent[entry.key] = entry.at_ms
-    commit()
+    commit(is_delivered=is_delivered)
 
 
 def _prepare_requests(peer: LocalPeer, channel: Channel, entry: Notification) -> Sequence[Request]:

@@ -15,3 +15,6 @@ NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: a digest 
 NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")  # Where version 0.5 has stopped reading.
 CHAT_PROGRESS = KeyFamily(TextKey, "chat_progress")  # By bot and user.
+CHAT_UNREAD = KeyFamily(
+    TextKey, "chat_unread"
+)  # By target: IDs of delivered messages, with spaces.

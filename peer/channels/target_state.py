@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from peer.channels.state_keys import NOTIFICATION_PROGRESS
+from peer.channels.state_keys import CHAT_UNREAD, NOTIFICATION_PROGRESS
 from peer.home.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 
@@ -79,3 +79,4 @@ def delete_progress(peer: LocalPeer, targets: Collection[str]) -> None:
     """Forget removed targets, so that they get no history on a return. Requires a transaction."""
     for target in targets:
         peer.home.state.delete(NOTIFICATION_PROGRESS[target])
+        peer.home.state.delete(CHAT_UNREAD[target])

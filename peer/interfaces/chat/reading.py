@@ -19,6 +19,7 @@ from peer.channels.election import list_accounts_to_read
 from peer.channels.formatting import format_reply
 from peer.channels.notifier_exchange import identify_target
 from peer.channels.progress import Chat, Outcome
+from peer.channels.read_marks import mark_delivered_read
 from peer.channels.scan import READ_LOCK
 from peer.channels.state_keys import TELEGRAM_NEXT_UPDATE
 from peer.channels.wire import BotAccount, Service
@@ -177,6 +178,8 @@ def _handle_event(chat: Chat, event: Event) -> None:
     outcome = Outcome(chat, cursor=event.cursor)
     is_spent = False  # After a failure, the user can press again.
     with _answer_failure(chat, outcome):
+        if event.has_content and not chat.person:
+            mark_delivered_read(chat.peer, identify_target(chat.bot.account))
         if event.refusal:
             outcome.commit(format_reply(event.refusal))
         elif event.button_data:

@@ -178,3 +178,11 @@ def test_unknown_call_is_no_longer_marked_once_its_repeat_is_denied(laptop: Mach
     [approval] = laptop("approve", "--json").json
     laptop("approve", approval["id"], "--deny")
     assert not is_marked()
+
+
+def test_menu_labels_a_count_of_unread_messages_as_such(laptop: Machine) -> None:
+    laptop("send", "clerk", "How are we?", "--kind", "question")
+    take_turn(laptop, lambda turn: "Fine.")
+    page = WebClient(laptop).log_in().get("/requests")
+    [link] = re.findall(r'<a href="/requests" aria-current.*?</a>', page)
+    assert ParsedPage(link).text.split()[:3] == ["Requests", "1", "unread"]
