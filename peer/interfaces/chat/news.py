@@ -26,8 +26,10 @@ from peer.home.storage import state_keys
 from peer.interfaces.chat.mail import find_machine, list_mail
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.models import make_action_item
+from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import (
     REMOTE_KIND,
+    format_id,
     load_kind,
     restrict_to_approver,
     suggest_decision,
@@ -93,7 +95,9 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
         elif item.kind == "admission" and item.subject in agents:
             entries.append(_describe_new_agent(peer, item))
         elif item.kind == "approval":
-            entries.append(_describe_approval(peer, item, approvals.get(item.subject)))
+            # One that was decided after the first listing must not pass for one that is not shared.
+            if item.subject in approvals or item.subject in map(format_id, list_pending(peer)):
+                entries.append(_describe_approval(peer, item, approvals.get(item.subject)))
         else:
             entries.append(_describe_item(peer, item))
     for hooks in list_hooks(ChatHooks):

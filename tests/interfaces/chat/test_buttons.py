@@ -13,8 +13,10 @@ from peer.agents.turn import run_turn_in_process
 from peer.channels.formatting import format_notification
 from peer.channels.notification import Notification
 from peer.interfaces import conversation
+from peer.interfaces.chat import news
 from peer.interfaces.chat.reading import read_chats
 from peer.interfaces.chat.sync import sync_notifications
+from peer.interfaces.views.action_items import list_action_items
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol.records import replace
 from tests.support.agent_machines import create_laptop
@@ -47,6 +49,24 @@ def test_only_the_first_press_of_the_owner_decides_its_request(make_chat, monkey
     decided = [(each.id, each.state) for each in Refunds.decisions]
     assert decided == [(requests[0].id, "approved"), (requests[1].id, "denied")]
     assert first.buttons == second.buttons == third.buttons == {}
+
+
+def test_approval_that_is_decided_during_a_scan_is_not_sent_again(make_chat, monkeypatch) -> None:
+    """NOTIFY-1."""
+    install_refunds(monkeypatch)
+    chat = make_chat(clerk=shout)
+    ask_for_refund(chat.owner)
+    [message] = chat()
+
+    def list_and_decide(peer, **options):
+        items = list_action_items(peer, **options)
+        for approval in list_pending(peer):
+            decide(peer, approval, approve=True)
+        return items
+
+    monkeypatch.setattr(news, "list_action_items", list_and_decide)
+    chat()
+    assert (len(Refunds.decisions), chat.messages[-1]) == (1, message)
 
 
 def test_button_of_an_earlier_equal_request_does_nothing(make_chat, monkeypatch) -> None:
