@@ -13,7 +13,7 @@ from importlib.util import find_spec
 from peer.platform.programs import get_console_python
 from peer.platform.shell import join_command
 
-VERSION = "0.6.0"
+VERSION = "0.7.0"
 NAME = f"soma-network {VERSION}"
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 3))
 _LAUNCHER = os.path.join(PACKAGE_ROOT, "peer", "kernel", "base", "launcher.py")  # Jobs name it.
