@@ -111,14 +111,22 @@ def _hash_original_files(
 ) -> dict[str, SeenFile]:
     """Return the files that were there when the routine was added, and have not been read since.
 
-    Renaming a file changes only the last word of its signature.
+    Renaming a file changes only the last word of its signature. Version 0.6 stored the first two
+    words, and recognized a file by those and its name. Its drive may be mounted only now.
     """
-    unread = {file.signature.rpartition(" ")[0] for file in seen.values() if not file.sha256}
-    signatures = {
-        path: signature
-        for path, signature in listing.signatures.items()
-        if signature.rpartition(" ")[0] in unread and not (path in seen and seen[path].sha256)
+    unread = {
+        (*file.signature.split(), os.path.basename(path))[:3]
+        for path, file in seen.items()
+        if not file.sha256
     }
+    signatures = {}
+    for path, signature in listing.signatures.items():
+        size, modified, inode, _ = signature.split()
+        is_unread = any(
+            (size, modified, mark) in unread for mark in (inode, os.path.basename(path))
+        )
+        if is_unread and not (path in seen and seen[path].sha256):
+            signatures[path] = signature
     originals = {path: SeenFile(signature) for path, signature in signatures.items()}
     return originals | _hash_files(root, folder, signatures, {})
 
