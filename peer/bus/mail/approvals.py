@@ -21,6 +21,7 @@ import hashlib
 import json
 from collections.abc import Callable, Iterator, Sequence
 
+from peer.bus.delivery.read_heartbeats import OTHER_VERSION
 from peer.bus.mail.send import send_items
 from peer.bus.mail.updates import send_update
 from peer.home.caller import get_agent_name, require_user
@@ -348,7 +349,9 @@ def _share_changes(peer: LocalPeer, *, lists_rules: bool) -> None:
         key = find_encryption_key(peer, peer.full_address(name)) if name in lists else None
         previous = state.get(stamp_keys[name])
         epoch = find_epoch(peer, peer.full_address(name))
-        context = (key, peer.signer.key, epoch, state.age_days // RESEND_DAYS)
+        # Another version may have refused the messages, so they are repeated after its upgrade.
+        is_alike = name not in peer.home.problems.get_subjects(OTHER_VERSION)
+        context = (key, peer.signer.key, epoch, state.age_days // RESEND_DAYS, is_alike)
         stamps = [_make_stamp(context, approval) for approval in approvals] if key else []
         current = " ".join(stamps) or None
         if current == previous:
