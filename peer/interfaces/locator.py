@@ -62,8 +62,10 @@ class Locator:
     def home(self) -> str:
         """The path of the home, the private directory that holds keys and databases.
 
+        A home of version 0.6 is migrated first.
+
         Raises:
-            HumanNeededError: An earlier release has written it, or a restricted turn calls.
+            HumanNeededError: The migration has to wait for the user, or a restricted turn calls.
             UsageError: No default location can be determined.
             HomeError: The home cannot be used.
         """
@@ -72,7 +74,16 @@ class Locator:
         home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
         paths.check_owner(home)
         paths.refuse_old_home(home)
-        return os.path.abspath(home)  # Git and agents run in other directories.
+        home = os.path.abspath(home)  # Git and agents run in other directories.
+        if paths.list_outdated_peers(home):
+            from peer.service.migration.home import migrate_home  # A home needs this only once.
+
+            for report in migrate_home(home):
+                self._show_migration(report)
+        return home
+
+    def _show_migration(self, report: str) -> None:
+        """Show the report on a migrated peer. By default, only its status refers to that."""
 
     def identity(self) -> tuple[str, Identity]:
         """Return the directory and identity of the single matching peer.

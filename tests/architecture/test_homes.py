@@ -32,6 +32,7 @@ EXEMPT = (
     *(f"coding/code/simulation/{name}.py" for name in ("workers", "workload")),
     "crash/planted_bugs.py",
     "knowledge/storage/test_full_text_search.py",
+    "service/migration/test_migration.py",
     "extensions/search/test_vectors.py",
     "home/storage/test_schema.py",
     "home/storage/test_paths.py",

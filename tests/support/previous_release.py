@@ -1,4 +1,4 @@
-"""Run an earlier release from this repository's history."""
+"""Run the real release 0.6.0, from this repository's history."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from tests.support.peer_cli import ROOT, Argument, PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import list_tagged_processes, read_arguments
 
+SUBJECT = "docs: record the last run of all checks"
 ANY_PEER = {"PEER_NAME": ""}
 
 

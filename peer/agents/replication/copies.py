@@ -30,6 +30,10 @@ _COPIES_FOLDER = "copies"
 MALFORMED_ROW_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
+class MalformedCopyError(HomeError):
+    """A copy has a row that no agent would have written."""
+
+
 @record(kw_only=True)
 class AgentCopy:
     """The description of one version of an agent.
@@ -124,19 +128,25 @@ def view_copy(host: LocalPeer, copy: AgentCopy) -> Iterator[LocalPeer]:
     Raises:
         HomeError: The copy cannot be opened, or the block has failed on a malformed row.
     """
-    with closing(open_copy(copy)) as home:
-        vars(home)["documents"] = host.home.documents  # The reader's roster judges the senders.
-        identity = replace(host.identity, name=copy.name, key=copy.key)
-        try:
-            yield replace(host, identity=identity, home=home, folder=None, cached_blobs=None)
-        except MALFORMED_ROW_ERRORS as error:
-            raise HomeError(
-                f"this machine's copy of {copy.name} is malformed",
-                f"run `peer doctor` on {copy.machine}, or revoke that machine if it was stolen",
-            ) from error
-        finally:  # The view shares the reader's cache, and may have refilled it under its own name.
-            if get_authorization(host).address != host.address:
-                host.home.documents.invalidate_derived()
+    with closing(open_copy(copy)) as home, view_database(host, copy, home) as agent:
+        yield agent
+
+
+@contextmanager
+def view_database(host: LocalPeer, copy: AgentCopy, home: Home) -> Iterator[LocalPeer]:
+    """Do the same as `view_copy`, for a copy whose database is open."""
+    vars(home)["documents"] = host.home.documents  # The reader's roster judges the senders.
+    identity = replace(host.identity, name=copy.name, key=copy.key)
+    try:
+        yield replace(host, identity=identity, home=home, folder=None, cached_blobs=None)
+    except MALFORMED_ROW_ERRORS as error:
+        raise MalformedCopyError(
+            f"this machine's copy of {copy.name} is malformed",
+            f"run `peer doctor` on {copy.machine}, or revoke that machine if it was stolen",
+        ) from error
+    finally:  # The view shares the reader's cache, and may have refilled it under its own name.
+        if get_authorization(host).address != host.address:
+            host.home.documents.invalidate_derived()
 
 
 def restore_rows(copy: AgentCopy, database: Home) -> None:

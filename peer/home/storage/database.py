@@ -389,10 +389,10 @@ class Database:
 
     def _ensure_schema(self, version: int) -> None:
         """Create the tables of a new database, and refuse that of another version."""
-        if 0 < version < SCHEMA_VERSION:
+        if 0 < version < SCHEMA_VERSION:  # `peer.service.migration` runs before this.
             raise HomeError(
                 f"{self.path} was written by an earlier version, and was left unchanged",
-                "use the version that wrote it",
+                "run `peer status`; if it is from a backup, first restore its identity.json too",
             )
         if version > SCHEMA_VERSION:
             raise HomeError(

@@ -23,7 +23,7 @@ from typing import IO, Literal
 
 from peer.platform.system import get_user_data_directory, get_user_id, get_user_name
 from soma_protocol import canonical, names
-from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, RuleError, UsageError
+from soma_protocol.errors import HomeError, NotFoundError, RuleError, UsageError
 from soma_protocol.records import field_names, record, replace
 
 _DATABASE_SUFFIXES = ("", "-wal")
@@ -203,8 +203,7 @@ def diagnose_unwritable_disk(path: str) -> str | None:
 
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
-IDENTITY_FORMAT = 4  # Of `identity.json`.
-_RELEASES_BY_FORMAT = {1: "0.4", 2: "0.5", 3: "0.6"}  # Earlier ones stated no format.
+IDENTITY_FORMAT = 4  # Of `identity.json`. Versions 0.4 to 0.6 stated 1 to 3, and earlier none.
 START_AGAIN_REMEDY = (
     "to keep its insights, use version 0.3 on the old home for `knowledge export DIR`, `connect "
     "--remove` and `schedule remove --all`; then move that home away, and with this version run "
@@ -341,34 +340,24 @@ def check_owner(home: str) -> None:
 
 
 def refuse_old_home(home: str) -> None:
-    """Refuse a home that an earlier release has written. No database is opened (FORMAT-2).
-
-    A steward's directory has no database, and has kept its format since version 0.4.
-
-    Raises:
-        OldHomeError: Version 0.3 or older wrote it.
-        HumanNeededError: A later release wrote it, which can go on using it.
-    """
+    """Raise `OldHomeError` if version 0.3 or older wrote a home. No database is opened."""
     for role in ("peers", "stewards"):
         with suppress(OSError):
             for name in os.listdir(os.path.join(home, role)):
-                folder = os.path.join(home, role, name)
-                refuse_old_identity(folder, f"the home {home}")
-                if role == "peers" and (release := _find_earlier_release(folder)):
-                    raise HumanNeededError(
-                        f"the home {home} is from release {release}, which this development "
-                        "version cannot read; it was left unchanged",
-                        f"install {release} again, or set PEER_HOME to another directory",
-                    )
+                refuse_old_identity(os.path.join(home, role, name), f"the home {home}")
 
 
-def _find_earlier_release(folder: str) -> str:
-    with suppress(OSError), open(os.path.join(folder, "identity.json"), "rb") as file:
-        data = file.read()
-        for number, release in _RELEASES_BY_FORMAT.items():
-            if data.startswith(b'{"format":%d,' % number):  # The JSON is canonical.
-                return release
-    return ""
+def list_outdated_peers(home: str, formats: tuple[int, ...] = (1, 2, 3)) -> list[str]:
+    """Return the directories of the peers with one of some earlier values of `IDENTITY_FORMAT`."""
+    prefixes = tuple(b'{"format":%d,' % number for number in formats)  # The JSON is canonical.
+    folders = []
+    with suppress(OSError):
+        for name in sorted(os.listdir(os.path.join(home, "peers"))):
+            folder = os.path.join(home, "peers", name)
+            with suppress(OSError), open(os.path.join(folder, "identity.json"), "rb") as file:
+                if file.read().startswith(prefixes):
+                    folders.append(folder)
+    return folders
 
 
 def refuse_old_identity(folder: str, source: str) -> None:

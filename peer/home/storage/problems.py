@@ -33,6 +33,7 @@ _LIFETIME_DAYS: dict[str, int] = {
     "merge_mismatch": 7,
     "message": HISTORY_DAYS,
     "new_member": 1,
+    "upgraded": 7,
 }
 
 

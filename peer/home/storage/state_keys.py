@@ -84,6 +84,9 @@ RECEIVED_DECISIONS = BytesKey("received_decisions")  # Those that are not yet ap
 NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
 HAS_LEFT = IntKey("has_left")  # A flag.
 
+# Owned by peer.service.migration.
+UPGRADE_REPORT = TextKey("upgrade_report")  # The changes of behaviour, for the user.
+
 # Owned by peer.service.tick and peer.service.daemon.
 TICK = IntKey("tick")  # The number of the latest tick.
 TICK_STARTED_AT = IntKey("tick_started_at")

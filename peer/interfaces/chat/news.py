@@ -86,6 +86,9 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
     approvals = {approval.id: approval for approval in _list_shared_approvals(peer)}
     entries, open_mail = [], {}
     for item in items:
+        if (item.kind, item.severity) == ("upgraded", "warn"):
+            report = peer.home.state.get(state_keys.UPGRADE_REPORT)
+            entries.append(build_item_notification(item)._replace(text=report or item.text))
         if item.severity != "critical" or item.kind in _SKIPPED_KINDS:
             continue
         if item.id and _stands_for_message(peer, item):

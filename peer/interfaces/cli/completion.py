@@ -121,7 +121,7 @@ def _collect_values(ctx: click.Context) -> dict[str, Any]:
 
 
 def _list_names(kind: str, values: dict[str, Any], prefix: str) -> Iterator[str]:
-    """Yield the candidates of a kind. `Locator` is avoided, because it may refuse the home."""
+    """Yield the candidates of a kind. `Locator` is avoided, because it may migrate the home."""
     if kind == "setting":
         from peer.home.config.settings import list_setting_names
 

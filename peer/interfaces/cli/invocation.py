@@ -15,6 +15,7 @@ from peer.engines.environment import refresh_connection
 from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
+from peer.interfaces.formatting.output import print_note
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 from soma_protocol.errors import SomaError
@@ -47,6 +48,10 @@ class Invocation(Locator):
         super().__init__(home=home, network=network, name=name, environment=os.environ)
         self.json = json
         self._allows_secrets = allows_secrets
+
+    def _show_migration(self, report: str) -> None:
+        for line in report.splitlines():
+            print_note(line)
 
     def refresh_environment(self) -> None:
         """Let background work follow a change of the shell's proxies, certificates or SSH agent."""

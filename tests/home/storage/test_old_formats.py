@@ -77,13 +77,15 @@ def test_forged_old_marker_does_not_prevent_the_repair_of_a_remote() -> None:
     assert peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX) == marker
 
 
-@pytest.mark.parametrize("number", range(1, IDENTITY_FORMAT))
-def test_home_of_an_earlier_release_is_refused_and_unchanged(tmp_path: Path, number: int) -> None:
-    """FORMAT-2."""
+@pytest.mark.parametrize("number", range(1, IDENTITY_FORMAT - 1))
+def test_home_before_the_last_release_is_refused_and_unchanged(tmp_path: Path, number: int) -> None:
+    """FORMAT-30."""
     folder = write_old_identity(tmp_path / "peers")
     identity = b'{"format":%d,"identity":%s}' % (number, OLD_FILES["identity.json"])
     (folder / "identity.json").write_bytes(identity)
-    with pytest.raises(HumanNeededError):
+    with pytest.raises(HumanNeededError) as raised:
         _ = Locator(home=str(tmp_path), environment={}).home
+    assert "0.6.0" in raised.value.remedy
+    assert ("0.5.0" in raised.value.remedy) == (number == 1)
     files = {file.name: file.read_bytes() for file in folder.iterdir()}
     assert files == OLD_FILES | {"identity.json": identity}

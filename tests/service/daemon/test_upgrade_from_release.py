@@ -1,4 +1,4 @@
-"""Update a checkout of release 0.6.0, whose modules and formats have changed, and go back."""
+"""Update a checkout of release 0.6.0, whose modules have since moved, while it is in use."""
 
 from __future__ import annotations
 
@@ -15,13 +15,12 @@ from tests.conftest import PACKAGES
 from tests.support.bots.telegram import TelegramServer
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until
-from tests.support.previous_release import ReleasedCli, export_commit
+from tests.support.previous_release import SUBJECT, ReleasedCli, export_commit
 from tests.support.processes import list_tagged_processes, read_arguments
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
-SUBJECT = "docs: record the last run of all checks"
 # The first turn lasts until the file `continue` exists.
 CLERK = """\
 if ! test -e second; then
@@ -57,10 +56,10 @@ def list_sources(root: Path) -> set[Path]:
     return {path.relative_to(root) for path in paths if path.is_file() and path.suffix != ".pyc"}
 
 
-def update_checkout(checkout: Path, source: Path) -> None:
+def update_checkout(checkout: Path) -> None:
     """Change the files as `git pull` does, which keeps the unchanged ones and `__pycache__`."""
-    old, new = list_sources(checkout), list_sources(source)
-    changes = {name: (source / name).read_bytes() for name in sorted(new)}
+    old, new = list_sources(checkout), list_sources(ROOT)
+    changes = {name: (ROOT / name).read_bytes() for name in sorted(new)}
     for name in old:
         if (checkout / name).read_bytes() == changes.get(name):
             del changes[name]
@@ -78,10 +77,6 @@ def list_modules(peer: PeerCli) -> list[str]:
     return [words[words.index(launcher) + 1] for words in commands if launcher in words]
 
 
-def read_peer_files(peer: PeerCli) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in (peer.home / "peers").rglob("*") if path.is_file()}
-
-
 def run_installed(command: str, tools: FakeSchedulerTools, stdin: str = "") -> str:
     environment = {"HOME": tools.environment["HOME"]}
     return subprocess.check_output(
@@ -89,10 +84,10 @@ def run_installed(command: str, tools: FakeSchedulerTools, stdin: str = "") -> s
     )
 
 
-def test_updated_checkout_refuses_the_home_and_the_release_then_continues(
+def test_service_chat_turn_job_and_hooks_survive_the_update_of_a_checkout(
     peer: ReleasedCli, tools: FakeSchedulerTools
 ) -> None:
-    """FORMAT-2, FORMAT-192."""
+    """FORMAT-181, FORMAT-192."""
     clerk = peer.base / "clerk"
     clerk.mkdir()
     (clerk / "turn.sh").write_text(CLERK)
@@ -107,31 +102,21 @@ def test_updated_checkout_refuses_the_home_and_the_release_then_continues(
         wait_until((clerk / "started").exists)
         assert "peer.extensions.chat" in list_modules(peer)
 
-        update_checkout(peer.source, ROOT)
+        update_checkout(peer.source)
         wait_until(lambda: "peer.extensions.chat" not in list_modules(peer))
         (clerk / "continue").touch()
-        wait_until(lambda: not list_modules(peer), timeout_s=60)
-        job = (tools.crontab or "").splitlines()[1].split(" ", 5)[5]
-        hook = json.loads(hooks_file.read_text())["hooks"]["SessionStart"][0]["hooks"][0]["command"]
-        before = read_peer_files(peer)
-        for command in ("status", "tick --all", "setup --yes", "member repair", "uninstall --yes"):
-            peer(*command.split(), code=6)
-        for command in (job, hook):
-            with pytest.raises(subprocess.CalledProcessError):
-                run_installed(command, tools, "{}")
-        assert read_peer_files(peer) == before
-        assert not list_modules(peer)
-
-        export_commit(SUBJECT, peer.base / "release")
-        update_checkout(peer.source, peer.base / "release")
-        run_installed(job, tools)
+        phone.wait_for("was upgraded")
         phone.wait_for("after the upgrade")
         (clerk / "second").touch()
         phone.type("/ask clerk And now?")
         phone.wait_for("at once")
         assert sum("after the upgrade" in text for text in phone.texts) == 1
 
-        assert "kay" in run_installed(hook, tools, "{}")
+        assert "peer.interfaces.chat" in list_modules(peer)
+        run_installed((tools.crontab or "").splitlines()[1].split(" ", 5)[5], tools)
+        assert not (peer.home / "schedule.log").read_text()
+        hooks = json.loads(hooks_file.read_text())["hooks"]
+        assert "kay" in run_installed(hooks["SessionStart"][0]["hooks"][0]["command"], tools, "{}")
         checks = peer("doctor", "--json").json["checks"]
         assert {"schedule", "connect claude"} <= {row["check"] for row in checks}
         assert (tools.crontab, hooks_file.read_text()) == installed
