@@ -218,7 +218,7 @@ def _name_corrected_fields(connection: Connection, original: Call, corrected: Ca
 
 
 def _parse_shown_fields(connection: Connection | None, call: Call) -> list[Field] | None:
-    """Return a call's fields, or None if it has passed unasked and can only be shown as it is."""
+    """Return a call's fields, or None if it passed unasked or in 0.6, and has no readable ones."""
     if connection is None or len(format_call(call)) > MAX_HELD_CHARS:
         return None
     try:
@@ -242,11 +242,11 @@ def _build_approvals(
         notes = [*_list_notes(agent, connection, call, has_new_reply=request_id in joined_ids)]
         if connection and connection.imap:
             notes[:0] = list_mail_notes(agent, call)
-        if any(field.source == "text" for field in fields or ()):
+        if fields is None:
+            notes.append("it is shown as it is, and may set a field MORE THAN ONCE")
+        elif any(field.source == "text" for field in fields):
             notes.append("its body cannot be parsed into fields, so it is shown as it is")
-        elif call.data and (
-            names := [each.name for each in fields or () if each.source == "query"]
-        ):
+        elif call.data and (names := [each.name for each in fields if each.source == "query"]):
             notes.append(
                 f"in the URL's query, and not in the body: {one_line(', '.join(names), 80)}"
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import pytest
@@ -697,6 +698,18 @@ def test_request_to_resend_a_long_call_says_how_much_it_leaves_out(
         500,
         True,
     )
+
+
+@pytest.mark.parametrize(("data", "is_warned"), [("amount=1", False), ("amount=1&amount=9", True)])
+def test_approval_warns_of_a_call_whose_fields_cannot_be_listed(
+    open_shop: OpenShop, data: str, is_warned: bool
+) -> None:
+    """Version 0.6 held such calls, and a rule without `fields` lets them pass."""
+    shop = open_shop(partial(refund, data=data), "POST /refunds")
+    shop.faults.append(NoReplyError("it timed out"))
+    shop.team.run()
+    [request] = shop.list_pending()
+    assert len(request.notes) == 1 + is_warned  # The first is about the missing reply.
 
 
 def test_moved_agents_calls_are_not_listed_until_its_admission(open_shop: OpenShop) -> None:
