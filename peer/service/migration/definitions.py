@@ -46,7 +46,7 @@ from soma_protocol.records import replace
 _TARGET_CHARS = 120
 _NOT_IN_FILE = (
     f"its {DEFINITION_FILE} could not be changed to match, or has edits that are not in effect. "
-    "Add the keys that are named here before you run `peer agent add`."
+    "Add the keys that are named here, or the next `peer agent add` removes them."
 )
 
 
@@ -118,8 +118,9 @@ def _add_rules(home: Home, lasting_ids: Sequence[str]) -> Iterator[str]:
             allow = connection.allow if target in connection.allow else (*connection.allow, target)
             connections[call.connection] = replace(connection, allow=allow)
             yield (
-                f"{subject} is now in `allow` of its {DEFINITION_FILE}, still without any limit. "
-                "`peer approve --all` lists and revokes it."
+                f"{subject} is now in `allow` of its {DEFINITION_FILE}. It still has no limit, and "
+                "now outlasts a change of the connection's address. To revoke it, see "
+                "`peer approve --all`."
             )
         else:
             yield f"{subject} has ended, because `allow` would cover more. You are asked again."
@@ -152,12 +153,13 @@ def _list_senders(agent: LocalPeer, observer: LocalPeer, *, has_rights: bool) ->
             f"`accept_from` now restricts its senders, so {', '.join(others)} must wait for your "
             f"approval. To avoid that, remove the key, and run `peer agent add {agent.name}`."
         )
-    elif has_rights and (unconfined if listed else others != unconfined):
+    elif has_rights and (unconfined or not listed):  # A teammate may also be added later.
         listed = (*listed, *unconfined) or (agent.name,)  # An empty list would admit all.
         save_agent_config(agent.home, replace(config, accept_from=listed))
         yield (
-            f"its {DEFINITION_FILE} now has `accept_from = {json.dumps(listed)}`, so it hears the "
-            "same agents as before. Without that key, it hears all of yours unasked."
+            f"its {DEFINITION_FILE} now has `accept_from = {json.dumps(listed)}`, so your other "
+            "agents, including later ones, need your approval to write to it. To end that, remove "
+            "the key, and run `peer agent add NAME`."
         )
 
 
@@ -199,9 +201,10 @@ def update_files(agent: LocalPeer, backup: Path) -> None:
 def _update_definition(directory: str, backup: Path, new: bytes) -> bool:
     """Repeat a change in the file unless that has other edits, and return whether it has it."""
     with suppress(OSError, TomlError, UsageError):
-        if (old := backup.read_bytes()) == new or not (content := read_definition(directory)):
+        if (old := backup.read_bytes()) == new:
             return True
-        if _parse_text(content) == _parse_text(old):
+        content = read_definition(directory)  # A missing directory may return with the old file.
+        if content and _parse_text(content) == _parse_text(old):
             write_definition(directory, content := _edit_text(content, _parse_text(new)))
         return _parse_text(content) == _parse_text(new)
     return False

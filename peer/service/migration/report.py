@@ -65,14 +65,17 @@ def publish_report(host: LocalPeer) -> str:
 
 
 def _list_agent_changes(host: LocalPeer) -> Iterator[str]:
-    names = defaultdict(list)
+    """Yield each change once, starting with those that can stop an agent's work."""
+    names: defaultdict[tuple[int, str], list[str]] = defaultdict(list)
     for agent in iter_hosted_agents(host):
         config = load_agent_config(agent.home)
         converted = (agent.home.state.get(state_keys.UPGRADE_REPORT) or "").splitlines()
-        for text in (*_list_limits(agent, config), *converted, *_list_habits(agent, config)):
-            names[text].append(agent.name)
-    for text in sorted(names, key=lambda each: len(names[each])):
-        yield f"{', '.join(names[text])}: {text}"
+        groups = (_list_limits(agent, config), converted, _list_habits(agent, config))
+        for rank, texts in enumerate(groups):
+            for text in texts:
+                names[rank, text].append(agent.name)
+    for rank, text in sorted(names, key=lambda key: key[0]):
+        yield f"{', '.join(names[rank, text])}: {text}"
 
 
 def _list_limits(agent: LocalPeer, config: AgentConfig) -> Iterator[str]:

@@ -274,6 +274,30 @@ def test_ended_approval_of_a_sender_stays_ended_and_an_edited_file_is_kept(
 
 
 @pytest.mark.slow
+def test_agent_without_a_sandboxed_teammate_does_not_hear_a_later_one(machines: Machines) -> None:
+    """FORMAT-181."""
+    for name in ("scout", "vault"):
+        machines.old_laptop("member", "revoke", name)
+    machines.old_server("tick", "--as", "reader")
+    [report] = migration.migrate_home(str(machines.server.home))
+    text = (machines.server.base / "reader/agent.toml").read_text()
+    assert tomllib.loads(text)["accept_from"] == ["books", "clerk"]
+    assert '`accept_from = ["books", "clerk"]`' in report
+
+
+def test_report_names_the_file_of_a_missing_directory_and_starts_with_limits(
+    machines: Machines,
+) -> None:
+    """FORMAT-181. Once the file is back, `agent add` would remove the key that it lacks."""
+    for name in ("reader", "books"):
+        shutil.rmtree(machines.server.base / name)
+    [report] = migration.migrate_home(str(machines.server.home))
+    assert "- reader: its agent.toml could not" in report
+    assert report.index("--package") < report.index("`allow`") < report.index("PROPFIND")
+    assert max(map(len, report.splitlines()[:-1])) <= 80  # The last line is a path.
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("is_server_first", [True, False])
 def test_machines_that_are_upgraded_in_turn_catch_up(
     machines: Machines, is_server_first: bool
