@@ -352,7 +352,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         reader = Reader(find_owner(peer), routine=request.routine)
     else:
         return True
-    digest = hash_arguments(NOTICE, [message.id if message else "", notice.text])
+    digest = hash_notice(message, notice.text)
     journal = peer.home[JournalStore]
     entries = journal.list_entries(turn.journal_id)
     if any(
@@ -371,6 +371,11 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
     except SomaError:
         return False
     return True
+
+
+def hash_notice(message: StoredMessage | None, text: str) -> str:
+    """Return the digest by which a journal recognizes a notice about a message or a routine."""
+    return hash_arguments(NOTICE, [message.id if message else "", text])
 
 
 def _send(

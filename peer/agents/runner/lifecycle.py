@@ -331,15 +331,10 @@ def report_stopped_requests(peer: LocalPeer) -> None:
         turns = peer.home[TurnStore].list_journal_turns(cause.journal_id or 0)
         if _has_failed_before(peer, cause):
             continue
-        if turns and cause.state == "failed":
-            send_notice(peer, turns[-1], cause, Note(text=describe_failure(peer, cause)))
-        elif turns and (reader := find_reader(peer, [cause])) and reader.is_person:
-            notice = (
-                f"{peer.name} has stopped working on {_name_request(peer, cause)}, because it may "
-                "be in a loop. Its owner can continue with "
-                f"`peer request retry {cause.request_id[:8]}`."
-            )
-            send_notice(peer, turns[-1], cause, Note(text=notice))
+        if turns and (
+            cause.state == "failed" or ((reader := find_reader(peer, [cause])) and reader.is_person)
+        ):
+            send_notice(peer, turns[-1], cause, Note(text=describe_stop(peer, cause)))
 
 
 def _has_failed_before(peer: LocalPeer, cause: Cause) -> bool:
@@ -371,8 +366,13 @@ def _mark_told(peer: LocalPeer, cause: Cause, text: str) -> None:
     peer.home[TurnStore].save_cause(cause._replace(text=text))
 
 
-def describe_failure(peer: LocalPeer, cause: Cause) -> str:
-    """Return the notice about a request that is set aside."""
+def describe_stop(peer: LocalPeer, cause: Cause) -> str:
+    """Return the notice about a request that is set aside or held."""
+    if cause.state == "held":
+        return (
+            f"{peer.name} has stopped working on {_name_request(peer, cause)}, because it may be "
+            f"in a loop. Its owner can continue with `peer request retry {cause.request_id[:8]}`."
+        )
     return (
         f"{peer.name} failed {MAX_FAILURES} times on {_name_request(peer, cause)}, and has set "
         f"it aside. `peer request show {cause.request_id[:8]}` shows its owner the reason."

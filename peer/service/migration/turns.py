@@ -10,8 +10,11 @@ from hashlib import sha256
 
 from peer.agents.connections.states import MAX_JOURNAL_CHARS, format_call, store_call
 from peer.agents.connections.store import CALL, OPEN_STATES, THE_OWNER, CallStore
+from peer.agents.final_text import hash_notice
 from peer.agents.journal.replay import hash_arguments
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import NOTICE, JournalStore
+from peer.agents.runner.lifecycle import describe_stop
+from peer.agents.turns.causes import find_cause_message
 from peer.agents.turns.requests import open_request
 from peer.agents.turns.store import Cause, TurnStore
 from peer.agents.workspace.edits import Edit
@@ -26,6 +29,7 @@ from soma_protocol import canonical
 def convert_turns(agent: LocalPeer) -> None:
     """Convert the work of an agent or a copy, after the schema. Requires a transaction."""
     _open_requests(agent)
+    _keep_notices(agent)
     _convert_calls(agent.home)
     _convert_snapshots(agent.home)
     for row in agent.home[ApprovalStore].select(kind=PROPOSAL):
@@ -67,6 +71,17 @@ def _open_requests(agent: LocalPeer) -> None:
         "UPDATE turn_cause SET request_id = (SELECT request_id FROM turn WHERE id = parent_turn)"
         " WHERE parent_turn IN (SELECT id FROM turn)"
     )
+
+
+def _keep_notices(agent: LocalPeer) -> None:
+    """Record the sent notices in their new words. A second one would wake the asker again."""
+    store, journal = agent.home[TurnStore], agent.home[JournalStore]
+    for cause in store.list_causes("failed", "held"):
+        turns = store.list_journal_turns(cause.journal_id or 0)
+        entries = journal.list_entries(cause.journal_id or 0)
+        if turns and any(entry.kind == NOTICE for entry in entries):
+            digest = hash_notice(find_cause_message(agent, cause), describe_stop(agent, cause))
+            journal.add_entry(turns[-1].id, NOTICE, digest=digest, result="")
 
 
 def _convert_calls(home: Home) -> None:

@@ -285,6 +285,22 @@ def test_agent_without_a_sandboxed_teammate_does_not_hear_a_later_one(machines: 
     assert '`accept_from = ["books", "clerk"]`' in report
 
 
+@pytest.mark.slow
+def test_failed_request_is_not_reported_again(machines: Machines) -> None:
+    """FORMAT-180. A second notice would give an agent that has asked another turn."""
+    old, server = machines.old_server, machines.server
+    (old.base / "books/agent.toml").write_text('run = "false"\n')
+    old("agent", "add", "books", "--yes")
+    old("agent", "resume", "books")
+    old("send", "books", "count?", "--kind", "question")
+    settle(old)
+    books = server.get_peer_dir("books")
+    sql = "SELECT id FROM item WHERE is_local AND auto AND kind = 'note'"
+    assert len(notices := query(books, sql)) >= 2  # One is for clerk.
+    settle(server)
+    assert query(books, sql) == notices
+
+
 def test_report_names_the_file_of_a_missing_directory_and_starts_with_limits(
     machines: Machines,
 ) -> None:
