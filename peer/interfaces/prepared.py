@@ -63,13 +63,12 @@ def load_modules() -> None:
 
 def _fork_for_next_request() -> int:
     """Serve requests. Return only in a child, with a descriptor to close once it has read one."""
-    signal.signal(signal.SIGCHLD, lambda *_: _reap_children())
+    forking.handle_child_exits(lambda *_: _reap_children())
     while select([sys.stdin], [], []):
         reader, writer = os.pipe()
-        if not os.fork():
-            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        if not forking.fork_session():
+            forking.handle_child_exits(signal.SIG_DFL)
             os.close(reader)
-            os.setsid()
             return writer
         os.close(writer)
         if not os.read(reader, 1):  # The input has ended, or a child has left half a request.
@@ -80,7 +79,7 @@ def _fork_for_next_request() -> int:
 
 def _reap_children() -> None:
     with suppress(ChildProcessError):
-        while os.waitpid(-1, os.WNOHANG)[0]:
+        while forking.poll_child(-1)[0]:
             pass
 
 

@@ -10,12 +10,13 @@ import atexit
 import json
 import os
 import runpy
+import signal
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple, NoReturn
 
@@ -103,10 +104,9 @@ class SpareProcess:
         self._module = module
         self._control, child_end = socket.socketpair()
         with child_end:
-            self.pid = os.fork()
+            self.pid = fork_session()
             if not self.pid:
                 self._control.close()
-                os.setsid()
                 set_title(command)
                 _run_requested_module(child_end)
 
@@ -131,7 +131,8 @@ class SpareProcess:
                 stack.callback(os.close, child_end)
                 setattr(self, name, os.fdopen(own_end, mode))
                 ends.append(child_end)
-            socket.send_fds(self._control, [b" "], [*ends, *inherited])
+            if sys.platform != "win32":
+                socket.send_fds(self._control, [b" "], [*ends, *inherited])
             self._control.sendall(request.encode())
 
     def discard(self) -> None:
@@ -142,7 +143,7 @@ class SpareProcess:
     def poll(self) -> int | None:
         """Return the exit code, or None while the child runs."""
         if self.returncode is None:
-            pid, status = os.waitpid(self.pid, os.WNOHANG)
+            pid, status = poll_child(self.pid)
             self.returncode = os.waitstatus_to_exitcode(status) if pid else None
         return self.returncode
 
@@ -156,9 +157,33 @@ class SpareProcess:
         return code
 
 
+def fork_session() -> int:
+    """Fork a child that leads a new session. Return its process ID, or 0 in the child."""
+    if sys.platform != "win32":
+        if not (pid := os.fork()):
+            os.setsid()
+        return pid
+    raise OSError("Windows cannot fork")
+
+
+def poll_child(pid: int) -> tuple[int, int]:
+    """Return the ID and the status of a child that has ended, or zeros. The ID -1 means any."""
+    if sys.platform != "win32":
+        return os.waitpid(pid, os.WNOHANG)
+    raise ChildProcessError
+
+
+def handle_child_exits(handler: Callable[..., None] | signal.Handlers) -> None:
+    """Set the handler of the signal that a child has ended."""
+    if sys.platform != "win32":
+        signal.signal(signal.SIGCHLD, handler)
+
+
 def _run_requested_module(control: socket.socket) -> NoReturn:
     with control, control.makefile("rb") as stream:
-        descriptors = socket.recv_fds(control, 1, _MAX_DESCRIPTORS)[1]
+        descriptors: list[int] = []
+        if sys.platform != "win32":
+            descriptors = socket.recv_fds(control, 1, _MAX_DESCRIPTORS)[1]
         request = stream.read()
     if not request:
         os._exit(0)
