@@ -31,7 +31,7 @@ _OBSOLETE_KEYS = ("shared_requests:*", "turn_charter_digest", "upgrade_report")
 
 
 class OldDatabase(Database):
-    """A database that is opened whatever its version is."""
+    """A database that is opened without a check of its version."""
 
     def _ensure_schema(self, version: int) -> None:
         """Leave the schema as it is."""
