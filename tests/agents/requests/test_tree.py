@@ -172,7 +172,7 @@ def test_deleted_message_leaves_its_turn_with_a_gap(make_team) -> None:
 
 def test_agent_of_another_owner_shows_only_its_answer(tmp_path: Path, monkeypatch) -> None:
     laptop = create_laptop(tmp_path, monkeypatch)
-    other = laptop.invite("supplier")
+    other = laptop.invite("supplier", "--squad", "trade")
     other.add_agent("sales")
     with other.open("sales") as sales:
         fingerprint = format_key_fingerprint(sales.identity.key)

@@ -93,9 +93,10 @@ def test_add_at_a_terminal_asks_for_each_secret_and_takes_long_addresses(laptop:
         apply(laptop, f'run = "cat"\n[connections.a]\n{table}[connections.b]\n{second}', "--yes")
         command = list(map(str, laptop.build_argv(*ADD, "clerk")))
         with open_terminal(command, laptop.base, laptop.environment) as terminal:
-            for count, key in enumerate(("CLIENT_SECRET", "OTHER"), 1):
+            for key in ("CLIENT_SECRET", "OTHER"):
                 terminal.wait_for_text(f"Paste {key}")
                 terminal.paste(f"{CLIENT_SECRET}\n")
+            for count in (1, 2):
                 terminal.wait_until(partial(has_shown_pages, terminal, count), "the login page")
                 url = re.findall(r"http\S+state=\S+", terminal.read_screen())[-1]
                 terminal.paste(provider.approve_login(url).replace("?", f"?a={'b' * 5000}&") + "\n")
