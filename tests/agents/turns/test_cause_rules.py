@@ -200,7 +200,7 @@ def test_routed_question_that_is_no_longer_assigned_is_dropped(office: Office) -
     assert office.get_state(question_id) == "dropped"
 
 
-def test_question_that_nobody_can_answer_continues_its_request_once(office: Office) -> None:
+def test_unanswerable_question_continues_its_request_once(office: Office) -> None:
     request_id, question_id = office.await_answer()
     for subject in (PARENT, question_id, question_id):
         causes.give_up_question(office.agent, subject)

@@ -555,7 +555,7 @@ def test_restored_agent_is_not_promised_a_rule_whose_limit_is_used_up(site: Site
 
 
 @pytest.mark.parametrize("lack", ["sandbox", "engine"])
-def test_commands_name_what_the_new_machine_lacks_for_a_turn(
+def test_commands_name_the_new_machines_obstacles_to_a_turn(
     site: Site, monkeypatch: pytest.MonkeyPatch, lack: str
 ) -> None:
     """BACKUP-9."""
