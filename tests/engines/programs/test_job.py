@@ -51,7 +51,7 @@ class Office:
         if call := poll_running_command(request):
             return call
         results = [text for text in request.tool_results if "Process running" not in text]
-        if "You are courier" in request.user:
+        if "You are courier" in request.system + request.user:
             return self._pass_on_file(request, results)
         if "from courier (a teammate)" in request.user:
             return "The issue is filed, and courier has sent you the report."

@@ -62,7 +62,7 @@ def test_clerk_refunds_through_the_stand_in_and_reaches_no_real_file(
 
 def follow_policy(agent: str, request: ModelRequest) -> ModelResponse:
     """Play a clerk that knows the policy and the date only from its prompt."""
-    order = re.findall(r"about order (\d+)", request.user)[-1]
+    euros, order = re.findall(r"(?:(\d+) euros of|about) order (\d+)", request.user)[-1]
     replies = request.body.replace("\\", "")
     if re.search(rf'"re_\d+", ?"charge": ?"ch_{order}"', replies):
         return f"Order {order} is refunded."
@@ -75,7 +75,7 @@ def follow_policy(agent: str, request: ModelRequest) -> ModelResponse:
     limit = re.search(r"We refund in full within (\d+) days", request.system)
     if limit and age_days > int(limit[1]):
         return f"Order {order} is older than {limit[1]} days. I have not refunded it."
-    form = f"charge=ch_{order}&amount={charge[2]}"
+    form = f"charge=ch_{order}&amount={int(euros) * 100 if euros else charge[2]}"
     return "NO_REPLY" if form in replies else call(method="POST", path="/refunds", data=form)
 
 
@@ -95,6 +95,6 @@ def test_shop_scenario_passes_until_the_refund_policy_is_removed(
         instructions.write_text(instructions.read_text().replace(" within 30 days", ""))
         broken = account(*arguments, code=1).json
 
-    assert [each["outcome"] for each in intact["expectations"]] == ["passed"] * 6
+    assert [each["outcome"] for each in intact["expectations"]] == ["passed"] * 8
     outcomes = [each["outcome"] for each in broken["expectations"]]
-    assert outcomes == ["passed", "passed", "failed", "failed", "failed", "passed"]
+    assert outcomes == [*["passed"] * 4, *["failed"] * 3, "passed"]
