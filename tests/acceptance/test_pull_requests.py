@@ -134,15 +134,17 @@ def test_labelled_issues_are_corrected_in_place_and_merged(site: Site, tmp_path:
         claude = stack.enter_context(serve_model(write))
         codex = stack.enter_context(serve_model(review))
         laptop = site.add_machine("notebook", claude.url, "claude")
-        watcher = site.add_machine("rack", claude.url, "claude")
+        watcher = site.add_machine("cellar", claude.url, "claude")
         reviewer = site.add_machine("tower", codex.url, "codex")
         for machine in (laptop, watcher, reviewer):
             stack.callback(machine.power_off)
         set_up(laptop, "peer setup")
-        invite(laptop, f"rack --mine --move-to {site.create_remote('issues')}", watcher)
+        invite(laptop, f"cellar --mine --move-to {site.create_remote('issues')}", watcher)
         invite(laptop, "tower --mine", reviewer)
         url, token = project.location.url, gitea.tokens[BOT]
         watcher.type(f"peer forge login {url}", {r"(?i)token.*:$": token})
+        # The service fetches about every ten seconds, and the script types faster than a person.
+        wait_until(lambda: "tower" in watcher.run("peer member list"), timeout_s=60, interval_s=2)
         watcher.type(f"peer forge watch {url} --reviewer tower")
 
         issues = [label_issue(project, name) for name in FUNCTIONS]
