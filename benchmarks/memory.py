@@ -107,7 +107,7 @@ class _Owner:
 
     @contextmanager
     def run_service(self) -> Iterator[list[int]]:
-        """Run the server's service, and yield the IDs of its processes."""
+        """Run the server's service, and yield its ID, its daemon's and its prepared process's."""
         with subprocess.Popen(
             [*PEER_COMMAND, "run"],
             env=self._build_environment("server"),
@@ -115,8 +115,8 @@ class _Owner:
             stderr=subprocess.DEVNULL,
         ) as service:
             try:
-                wait_until(lambda: list_tree(service.pid)[1:], timeout_s=TIMEOUT_SECONDS)
-                yield list_tree(service.pid)[:2]
+                wait_until(lambda: list_tree(service.pid)[2:], timeout_s=TIMEOUT_SECONDS)
+                yield list_tree(service.pid)[:3]
             finally:
                 service.terminate()
 
