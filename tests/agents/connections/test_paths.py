@@ -14,6 +14,7 @@ from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Connection
 from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 SHOP = Connection(name="shop", url="https://shop.example.org/api?key=${KEY}")
 ESCAPES = (
@@ -112,3 +113,24 @@ def test_body_that_is_no_object_is_kept(body: str) -> None:
 def test_refused_parameter_is_named_in_at_most_40_characters() -> None:
     with pytest.raises(UsageError, match=r"'methodx{34}'"):
         normalize("POST", f"/a?method{'x' * 100}=PUT")
+
+
+@pytest.mark.parametrize(
+    ("connection", "change"),
+    [
+        (SHOP, {"method": "GET"}),
+        (SHOP, {"uploads": "=a.pdf", "data": "note=1"}),
+        (SHOP, {"uploads": "=a.pdf\nfile=b.pdf"}),
+        (SHOP, {"headers": "Content-Type: application/json"}),
+        (replace(SHOP, headers=(("Content-Type", "application/json"),)), {}),
+        (Connection(name="shop", mcp_command=("shop",)), {"path": ""}),
+    ],
+)
+def test_file_that_has_no_place_in_its_call_is_refused(
+    connection: Connection, change: dict[str, str]
+) -> None:
+    """CALL-42."""
+    call = Call("shop", "POST", "/files", uploads="file=a.pdf")
+    assert normalize_call(SHOP, call).uploads == call.uploads
+    with pytest.raises(UsageError):
+        normalize_call(connection, call._replace(**change))

@@ -343,3 +343,14 @@ def test_released_question_keeps_its_assignment_and_its_journal(
         causes.release_cause(office.agent, held, homes.get_message(office.agent, question_id))
     released = held._replace(state="pending", text="", request_id=question_id)
     assert office.get_cause(question_id) == released
+
+
+def test_input_without_a_request_gets_one_when_it_is_served_and_an_outcome_does_not(
+    office: Office,
+) -> None:
+    request_ids = []
+    for subject, parent_turn in (("input", None), ("outcome", 1)):
+        cause = Cause("charter", subject, "passive", 0, parent_turn=parent_turn)
+        with office.agent.home.transaction():
+            request_ids.append(apply_event(office.agent, cause, "begin").request_id)
+    assert list(map(bool, request_ids)) == [True, False]

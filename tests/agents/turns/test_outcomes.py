@@ -218,3 +218,16 @@ def test_quoted_insight_does_not_end_the_wait_while_a_region_searches(
         "arrived",
         state,
     )
+
+
+def test_question_whose_message_is_lost_does_not_stop_the_others(office: Office) -> None:
+    office.serve()
+    lost_id, question_id = (office.send(to, Question(text="Price?")) for to in ("kay", "ben"))
+    office.end_turn()
+    office.receive("ben", ANSWER, re=question_id)
+    office.change_cause(question_id, "silence", state="awaited")
+    homes.set_item_id(office.agent, lost_id, "a" * 52)
+    with office.agent.home.transaction():
+        outcomes.settle_reordered_questions(office.agent)
+    states = [office.get_state(each, "silence") for each in (lost_id, question_id)]
+    assert states == ["awaited", "handled"]

@@ -196,3 +196,39 @@ def test_held_message_is_dropped_when_it_can_never_be_delivered(office: Office, 
         homes.set_item_id(office.agent, note_id, "a" * 52)
     senders.review_held_messages(office.agent)
     assert office.get_state(note_id) == "dropped"
+
+
+@pytest.mark.parametrize(
+    ("to", "before", "after"),
+    [
+        ("reader", "awaited", "arrived"),
+        ("reader", "handled", "handled"),
+        ("ben", "awaited", "awaited"),
+    ],
+)
+def test_denied_reply_ends_only_an_open_wait_for_its_author(
+    office: Office, to: str, before: str, after: str
+) -> None:
+    _, question_id = office.await_answer(to)
+    office.receive("reader", ANSWER, re=question_id)
+    reply_id = office.receive("reader", NOTE, re=question_id)
+    assert office.get_state(reply_id) == "unaccepted"
+    office.change_cause(question_id, "silence", state=before)
+    decide(office, "denied")
+    senders.review_held_messages(office.agent)
+    assert (office.get_state(reply_id), office.get_state(question_id, "silence")) == (
+        "dropped",
+        after,
+    )
+
+
+def test_owner_sees_which_senders_an_agent_hears_and_which_it_lacks(office: Office) -> None:
+    def describe() -> tuple[list[bool], list[bool]]:
+        lines = senders.list_omissions(office.agent), senders.list_grants(office.agent)
+        return ["reader" in line for line in lines[0]], ["reader" in line for line in lines[1]]
+
+    assert describe() == ([True], [])
+    decide(office, "denied")
+    assert describe() == ([True], [])
+    decide(office, "approved")
+    assert describe() == ([], [True])

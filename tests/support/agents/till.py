@@ -21,6 +21,9 @@ from tests.support.agents.office import Office, configure_agent
 SHOP = Connection(name="shop", url="https://shop.test", allow=("POST /refunds*", "PUT /refunds"))
 BANK = replace(SHOP, name="bank")
 MAIL = Connection(name="mail", mcp_command=("mail",), allow=("*",))
+MAILBOX = Connection(
+    name="post", imap="imaps://mail.test", smtp="smtps://mail.test", address="a@mail.test"
+)
 REFUND = Call("shop", "POST", "/refunds", "order=1042")
 HELD = Call("shop", "POST", "/payouts", "euros=5")
 READ = Call("shop", "GET", "/orders")

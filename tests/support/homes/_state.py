@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from peer.agents.connections.doubt import begin_doubt
+from peer.agents.connections.mail.store import MailStore, StoredMail
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.journal.store import JournalEntry, JournalStore
 from peer.agents.replication.rows import TABLES, RowStore
@@ -281,6 +282,18 @@ def save_call(owner: HomeOwner, call: StoredCall) -> None:
     home = _get_home(owner)
     with home.db.atomic():
         home[CallStore].save(call)
+
+
+def save_mail(owner: HomeOwner, mail: StoredMail) -> None:
+    """Store the record of an e-mail without any check."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[MailStore].save(mail)
+
+
+def find_mail(owner: HomeOwner, mail_id: str) -> StoredMail | None:
+    """Return the record of an e-mail, or None."""
+    return _get_home(owner)[MailStore].find(mail_id)
 
 
 def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
