@@ -28,6 +28,7 @@ from soma_protocol.peer_documents import (
 from soma_protocol.records import replace
 from soma_registry import layout
 from tests.support import homes
+from tests.support.agents.office import configure_agent
 from tests.support.harness.templates import reuse_network
 from tests.support.links import revoke_key
 from tests.support.network import CLUSTER, Network, make_insight, make_network
@@ -302,3 +303,17 @@ def test_forwarded_question_has_the_trust_of_its_asker_too(
     network.tick("ann")
     allowed_ids = find_allowed_ids(ann, Action.WAKE, [homes.get_message(ann, item_id)])
     assert bool(allowed_ids) is is_allowed_to_wake
+
+
+def test_people_raises_only_a_guest_or_a_name_that_no_member_has(network: Network) -> None:
+    aide = network.peers["aide"]
+    expected = {
+        "eve": Party.PERSON,
+        "invited": Party.PERSON,
+        f"invited@{CLUSTER}": Party.NON_MEMBER,
+        "nobody": Party.NON_MEMBER,
+        "ben": Party.TEAMMATE,
+        "desk": Party.OWN_MACHINE,
+    }
+    configure_agent(aide, people=("eve", "invited", "ben", "desk"))
+    assert {name: classify(aide, name) for name in expected} == expected

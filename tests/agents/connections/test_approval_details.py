@@ -141,3 +141,11 @@ def test_mail_without_the_servers_answer_counts_as_sent_if_its_repeat_is_denied(
     assert get_approval(till).notes != notes
     decide_call(till.agent, call, approve=is_approved)
     assert homes.find_mail(till.agent, mail.id) == mail._replace(state=mail_state)
+
+
+def test_approval_ends_when_a_newer_mail_is_shown_although_it_reads_the_same(till: Till) -> None:
+    ids = set()
+    for shown_until in (0, 1, 2):
+        till.change(shown_until=shown_until)
+        ids.add(get_approval(till).id)
+    assert len(ids) == 3

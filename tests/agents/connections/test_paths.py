@@ -134,3 +134,15 @@ def test_file_that_has_no_place_in_its_call_is_refused(
     assert normalize_call(SHOP, call).uploads == call.uploads
     with pytest.raises(UsageError):
         normalize_call(connection, call._replace(**change))
+
+
+@pytest.mark.parametrize("word", ["post", "options", "report"])
+def test_query_may_name_the_calls_own_method_or_an_ordinary_word(word: str) -> None:
+    path = f"/orders?payment_method={word}"
+    assert normalize_call(SHOP, Call("shop", "POST", path)).path == path
+
+
+@pytest.mark.parametrize("stated", ["application/json", "application/json; charset=utf-8"])
+def test_content_type_that_a_body_gets_anyway_is_no_part_of_its_call(stated: str) -> None:
+    call = Call("shop", "POST", "/orders", "{}")
+    assert normalize_call(SHOP, call._replace(headers=f"Content-Type: {stated}")) == call

@@ -13,6 +13,7 @@ from peer.agents.connections.clients import send_approved_calls
 from peer.agents.connections.mail.store import StoredMail, derive_mail_id
 from peer.agents.connections.store import StoredCall
 from peer.agents.connections.transport import NoReplyError, Reply, Tool, ToolListing
+from peer.home import lock
 from peer.home.storage import state_keys
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
@@ -187,3 +188,12 @@ def test_held_call_is_withdrawn_when_its_requester_is_revoked(
     office.network.sign_roster(members)
     office.tick()
     assert [call.state for call in homes.list_calls(till.agent, 2)] == [state]
+
+
+def test_no_second_sender_starts_while_one_runs(
+    till: Till, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = queue(till, 0)
+    assert states.list_due_calls(till.agent) == [call]
+    monkeypatch.setattr(lock, "is_held", lambda _, name: name == states.SENDER_LOCK)
+    assert states.list_due_calls(till.agent) == []

@@ -11,7 +11,7 @@ from peer.agents.connections.actions import attach_journal
 from peer.agents.runner import lifecycle
 from peer.agents.turns import causes
 from peer.agents.turns.limits import pause_agent
-from peer.agents.turns.states import activate_cause, apply_event
+from peer.agents.turns.states import activate_cause, apply_event, derive_state, load_state
 from peer.agents.turns.store import Cause
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.home.storage import state_keys
@@ -354,3 +354,22 @@ def test_input_without_a_request_gets_one_when_it_is_served_and_an_outcome_does_
         with office.agent.home.transaction():
             request_ids.append(apply_event(office.agent, cause, "begin").request_id)
     assert list(map(bool, request_ids)) == [True, False]
+
+
+def test_only_the_request_of_the_running_turn_is_running(office: Office) -> None:
+    """REQUEST-2."""
+    request_id = office.serve()
+    assert [load_state(office.agent, each) for each in ("2", request_id, "z" * 27)] == [
+        "cancelled",
+        "running",
+        "cancelled",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "state"), [("awaited", "waiting"), ("arrived", "done"), ("handled", "done")]
+)
+def test_handled_request_waits_only_for_an_awaited_outcome(outcome: Any, state: str) -> None:
+    """REQUEST-2."""
+    inputs = [Cause("message", "a", "handled", 0), Cause("call", "b", outcome, 0, parent_turn=1)]
+    assert derive_state(inputs) == state
