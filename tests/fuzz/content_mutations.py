@@ -211,7 +211,7 @@ def _drop_field(container: Any, key: Any, rng: Random) -> None:
 
 
 def _add_field(container: Any, key: Any, rng: Random) -> None:
-    value = rng.choice([None, 1, "x", [], container[key]])
+    value: Any = rng.choice([None, 1, "x", [], container[key]])
     if isinstance(container, dict):
         container[rng.choice(["future", "aaa", "ä", "items", "head", "prev", "lifts", "heads"])] = (
             value

@@ -136,6 +136,7 @@ def test_tools_and_attachments_work(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_mail_or_check_is_refused(mail: dict[str, Any], check: dict[str, Any]) -> None:
-    expectation = Expectation(**{"about": "dog", "no_call": "reply"} | check)
+    valid: dict[str, Any] = {"about": "dog", "no_call": "reply"}
+    expectation = Expectation(**valid | check)
     with pytest.raises(UsageError):
         run_host(reply, [replace(DOG, **mail)], expectation)

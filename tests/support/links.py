@@ -154,9 +154,8 @@ def queue_forged_item(peer: LocalPeer, to: str, body: Body, **head: Any) -> None
     """
     salt = canonical.encode_base32(peer.entropy.random_bytes(16))
     now_ms = peer.clock.wall_ms()
-    item = build_item(
-        ItemHead(author=peer.address, kind=body.kind, salt=salt, **{"at": now_ms} | head), body
-    )
+    head.setdefault("at", now_ms)
+    item = build_item(ItemHead(author=peer.address, kind=body.kind, salt=salt, **head), body)
     with peer.home.transaction():
         homes.queue_items(peer, [item], peer.full_address(to), now_ms)
 

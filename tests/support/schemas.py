@@ -241,9 +241,10 @@ def _record_schema(record_type: type[Any]) -> Schema:
     if "$defs" not in schema:
         return schema
     names = {name: _PUBLISHED_NAMES.get(name, name) for name in schema["$defs"]}
-    schema = _rewrite_refs(schema, {f"#/$defs/{old}": f"#/$defs/{names[old]}" for old in names})
-    schema["$defs"] = {names[name]: definition for name, definition in schema["$defs"].items()}
-    return schema
+    refs = {f"#/$defs/{old}": f"#/$defs/{new}" for old, new in names.items()}
+    renamed: Schema = _rewrite_refs(schema, refs)
+    renamed["$defs"] = {names[name]: definition for name, definition in renamed["$defs"].items()}
+    return renamed
 
 
 def _strip_descriptions(value: Any) -> Any:

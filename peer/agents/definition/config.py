@@ -383,7 +383,8 @@ def decode_agent_config(data: bytes) -> AgentConfig:
 
 def _load_connection(entry: dict[str, Any]) -> Connection:
     oauth = OAuthClient(**entry["oauth"]) if entry.get("oauth") else None
-    return Connection(**entry | {"allow": tuple(map(_load_rule, entry["allow"])), "oauth": oauth})
+    fields: dict[str, Any] = {"allow": tuple(map(_load_rule, entry["allow"])), "oauth": oauth}
+    return Connection(**entry | fields)
 
 
 def _load_rule(entry: Any) -> str | Rule:

@@ -65,6 +65,7 @@ class Machine:
         }
 
     def _start(self, *arguments: str, **options: Any) -> subprocess.Popen[str]:
+        pipes: dict[str, Any] = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         process = subprocess.Popen(
             [*PEER_COMMAND, *arguments],
             cwd=self.directory,
@@ -72,7 +73,7 @@ class Machine:
             stdin=subprocess.DEVNULL,
             encoding="utf-8",
             errors="replace",
-            **({"stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | options),
+            **(pipes | options),
         )
         self._processes.append(process)
         return process

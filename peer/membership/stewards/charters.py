@@ -269,8 +269,8 @@ def set_value(
             "remove one with `peer charter value retire ID`",
         )
 
-    draft = CharterDraft(**(sections | {"values": tuple(values)}))
-    return _sign_if_changed(signing, scope, draft, base)
+    sections["values"] = tuple(values)
+    return _sign_if_changed(signing, scope, CharterDraft(**sections), base)
 
 
 def require_value(signing: SigningSession, scope: str, value_id: str) -> None:
@@ -318,5 +318,6 @@ def _sign_goals(
     signing: SigningSession, scope: str, base: StewardDocument | None, goals: tuple[Goal, ...]
 ) -> tuple[Charter, bool]:
     """Sign a charter with these goals."""
-    draft = CharterDraft(**((_get_sections(base) if base else {}) | {"goals": goals}))
-    return _sign_if_changed(signing, scope, draft, base)
+    sections = _get_sections(base) if base else {}
+    sections["goals"] = goals
+    return _sign_if_changed(signing, scope, CharterDraft(**sections), base)

@@ -117,7 +117,7 @@ def draft_reset(
         NotFoundError: A name or a version is unknown.
     """
     clusters = read_clusters(signing)
-    bodies = (
+    bodies: tuple[Roster | Charter | Order | Decision, ...] = (
         *_draft_rosters(signing, clusters, drop),
         *_draft_charters(signing, clusters, charters or {}),
         *(() if resume else _draft_halts(signing, clusters)),

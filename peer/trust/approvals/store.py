@@ -151,7 +151,9 @@ class ApprovalStore(Store):
         rows = read(
             f"SELECT {_COLUMNS} FROM approval WHERE {condition} ORDER BY at, rowid", *values
         )
-        return [Approval(*[*row[:-2], json.loads(row[-1]), bool(row[-2])]) for row in rows]
+        return [
+            Approval(*[*row[:-2], json.loads(row[-1])], is_lasting=bool(row[-2])) for row in rows
+        ]
 
 
 def _match(values: dict[str, str]) -> str:

@@ -90,7 +90,8 @@ class Shop:
 
     def decide(self, **options: Any) -> None:
         [request] = self.list_pending()
-        decide(self.team[OWNER], request, **({"approve": True} | options))
+        options.setdefault("approve", True)
+        decide(self.team[OWNER], request, **options)
 
     def list_answers(self) -> list[str]:
         return [text for kind, text in self.team.read_inbox() if kind == "answer"]

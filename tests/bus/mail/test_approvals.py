@@ -41,7 +41,8 @@ def share(network: Network, text: str = "order 104273951") -> Approval:
 
 def decide_on(network: Network, name: str, approval: Approval, **options) -> Approval:
     peer = network.peers[name]
-    return decide(peer, find_approval(peer, approval.id), **{"approve": True} | options)
+    options.setdefault("approve", True)
+    return decide(peer, find_approval(peer, approval.id), **options)
 
 
 def list_outcomes() -> list[tuple[str, bool, str]]:

@@ -55,7 +55,7 @@ def make_delegation(
     scope: str, *delegates: Signer, by: Signer = KAY, version: int = 1, **overrides: Any
 ) -> SignedDelegation:
     """Build a delegation signed by one steward. By default it grants every delegable role."""
-    values = {
+    values: dict[str, Any] = {
         "roles": DELEGABLE_ROLES,
         "stewards": tuple(Steward(name="s", key=delegate.key) for delegate in delegates),
     }

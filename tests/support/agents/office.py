@@ -24,7 +24,7 @@ SANDBOXED: dict[str, Any] = {"function": "", "engines": ("ollama:m",)}
 
 def configure_agent(agent: LocalPeer, **options: Any) -> None:
     """Replace an agent's options. By default it is a function, which has no sandbox."""
-    defaults = {"directory": os.path.dirname(__file__), "function": "agent.py:turn"}
+    defaults: dict[str, Any] = {"directory": os.path.dirname(__file__), "function": "agent.py:turn"}
     with agent.home.transaction():
         save_agent_config(agent.home, AgentConfig(**(defaults | options)))
 

@@ -175,7 +175,7 @@ class DiscordServer(LocalServer):
         }
 
     async def _add_message(self, author: Json, fields: Json, origin: Origin = "owner") -> Json:
-        message = fields | dict.fromkeys(("pinned", "mention_everyone", "tts"), False)
+        message: Json = fields | dict.fromkeys(("pinned", "mention_everyone", "tts"), False)
         message |= {
             "id": self._create_id(),
             "channel_id": self._get_channel_id(origin),
@@ -307,7 +307,7 @@ class DiscordServer(LocalServer):
             return _refuse(404, 10062)
         phone = self._find_phone(interaction["user"]["id"]) or self
         phone.acknowledged_count += 1
-        summary = {"id": number, "type": interaction["type"]}
+        summary: Json = {"id": number, "type": interaction["type"]}
         if fields["type"] == 4:
             origin = summary | {"user": interaction["user"], "authorizing_integration_owners": {}}
             await phone._show(fields["data"], {}, type=20, interaction_metadata=origin)

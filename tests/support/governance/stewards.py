@@ -172,12 +172,13 @@ class Stewards:
     def delegation(self, scope: str, *delegates: str, **overrides: Any) -> Delegation:
         """Build the next delegation of a scope, by default with every delegable role."""
         stewards = tuple(Steward(name=name, key=self.keys[name].key) for name in delegates)
-        values = {
+        values: dict[str, Any] = {
             "roles": DELEGABLE_ROLES,
             **self.common_fields(),
             **self.next_version_fields("soma/delegation/1", scope),
         }
-        return Delegation(**values | {"scope": scope, "stewards": stewards} | overrides)
+        values |= {"scope": scope, "stewards": stewards}
+        return Delegation(**values | overrides)
 
     def revocation(self, key: str, scope: str = "*") -> Revocation:
         """Build a revocation of a key within a scope."""

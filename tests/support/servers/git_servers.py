@@ -297,9 +297,15 @@ def write_certificates(directory: Path) -> tuple[Path, Path]:
     since, until = (datetime(year, 1, 1, tzinfo=UTC) for year in (2000, 2200))
     ca = x509.CertificateBuilder(ca_name, ca_name, ca_key.public_key(), 1, since, until)
     ca = ca.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+    # Python's strict verification requires a key usage and the key identifiers of RFC 5280.
+    usage = x509.KeyUsage(*[False] * 5, True, *[False] * 3)  # Only `key_cert_sign`.
+    key_id = x509.SubjectKeyIdentifier.from_public_key(ca_key.public_key())
+    ca = ca.add_extension(usage, critical=True).add_extension(key_id, critical=False)
     server = x509.CertificateBuilder(ca_name, server_name, server_key.public_key(), 2, since, until)
     alt_names = x509.SubjectAlternativeName([x509.IPAddress(ip_address(HOST))])
     server = server.add_extension(alt_names, critical=False)
+    issuer_id = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id)
+    server = server.add_extension(issuer_id, critical=False)
     ca_file = directory / "ca.pem"
     ca_file.write_bytes(ca.sign(ca_key, SHA256()).public_bytes(Encoding.PEM))
     server_file = directory / "server.pem"

@@ -96,8 +96,8 @@ def _parse_config(source: str) -> RepositoryConfig:
     for key, value in values.items():
         if problem := _find_value_problem(key, value):
             raise UsageError(f"{CONFIG_FILE}, line {find_line(source, (key,))}: {problem}")
-    lists = {key: tuple(dict.fromkeys(values[key])) for key in _LIST_KEYS if key in values}
-    return RepositoryConfig(**values | lists)
+    values |= {key: tuple(dict.fromkeys(values[key])) for key in _LIST_KEYS if key in values}
+    return RepositoryConfig(**values)
 
 
 def _find_value_problem(key: str, value: Any) -> str:

@@ -382,7 +382,7 @@ def _format_approval(
         yield from (output.MARGIN + row for row in rows)
     reason = approval.reason and f"reason: {approval.reason}"
     is_lasting = approval.is_lasting and approval.state == "approved" and approval.kind != CALL
-    scope = is_lasting and approval.details.get("lasting")
+    scope = approval.details.get("lasting") if is_lasting else None
     lasting = scope and f"approved for good: {scope}; `peer approve {id} --deny` ends that"
     yield from _format_notes(*filter(None, (reason, lasting, approval.signed, *approval.notes)))
     if (is_folded or is_context_folded) and can_show:

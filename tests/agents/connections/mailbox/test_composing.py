@@ -71,5 +71,6 @@ def test_awkward_subject_arrives_as_it_was_approved(subject):
 def test_header_in_an_argument_is_refused(name, line_break):
     text = f"<a@example.org>{line_break}Bcc: <thief@example.net>"
     lists = {"to": [text], "cc": [text], "references": [text], "files": [MailFile(text, b"")]}
+    change: dict[str, Any] = {name: lists.get(name, text)}
     with pytest.raises(UsageError):
-        compose_mail(**DEFAULTS | {name: lists.get(name, text)})
+        compose_mail(**DEFAULTS | change)

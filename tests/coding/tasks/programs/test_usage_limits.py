@@ -35,7 +35,7 @@ def rig(request: pytest.FixtureRequest, account: AgentAccount) -> Iterator[Engin
 
 
 def describe_engine(rig: EngineRig) -> Json:
-    engines = rig.account("agent", "engines", "--json").json["engines"]
+    engines: list[Json] = rig.account("agent", "engines", "--json").json["engines"]
     return next(engine for engine in engines if engine["name"] == rig.engine)
 
 

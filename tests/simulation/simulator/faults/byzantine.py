@@ -340,7 +340,7 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
     if attacker is None or not attacker.remote_identities:
         return None
     unacknowledged = [
-        (author, *row)
+        (author, row)
         for author in list_victims(world, attacker)
         for row in author.home.db.read(
             "SELECT audience, epoch, seq, hash FROM outgoing_page WHERE acknowledged_at IS NULL"
@@ -350,7 +350,7 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
     ]
     if not unacknowledged:
         return None
-    author, recipient, epoch, seq, digest = rng.choice(unacknowledged)
+    author, (recipient, epoch, seq, digest) = rng.choice(unacknowledged)
     now_ms = attacker.clock.wall_ms()
     signer = Signer(rng.random_bytes(32))
     network = rng.random_bytes(32).hex()
