@@ -48,7 +48,7 @@ def _iter_docstrings() -> Iterator[str]:
             continue
         try:
             tree = ast.parse(file.read_text(encoding="utf-8"))
-        except (SyntaxError, UnicodeDecodeError):  # Some files are deliberately invalid.
+        except SyntaxError, UnicodeDecodeError:  # Some files are deliberately invalid.
             continue
         for node in ast.walk(tree):
             if isinstance(node, _DOCUMENTED) and (text := ast.get_docstring(node)):

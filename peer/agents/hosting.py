@@ -478,7 +478,7 @@ def restore_definition(host: LocalPeer, database: Home) -> None:
         with open(path, "rb") as file:
             data, content = map(bytes.fromhex, json.load(file))
         config = decode_agent_config(data)
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         return
     _store_config(host, database, config, content)
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import chdir
 from datetime import datetime, timedelta
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any, Generic, Literal, NoReturn, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, Protocol, cast
 from urllib.parse import unquote
 
 from peer.agents.briefing.builder import build_briefing
@@ -136,10 +136,9 @@ class _Operations(Protocol):
 
 
 # Users see `Turn[Peer]`. The class `Peer` lies above this package, so the callers supply it.
-PeerT = TypeVar("PeerT")
 
 
-class Turn(Generic[PeerT]):
+class Turn[PeerT]:
     """One turn of an agent: its briefing, and the tools with which it acts.
 
     A tool that fails raises a `SomaError` whose message suggests a fix. Every id may be shortened.

@@ -98,7 +98,7 @@ def _load_arguments(data: str) -> dict[str, Any]:
     try:
         load_json(data or "{}")  # This refuses a repeated key.
         arguments = json.loads(data or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         arguments = None
     if not isinstance(arguments, dict):
         raise UsageError("the tool's arguments are invalid", "give them as a JSON object")

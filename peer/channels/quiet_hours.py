@@ -39,5 +39,5 @@ def _count_minutes_left(period: QuietHours, now_ms: int) -> int:
 def _load_zone(period: QuietHours) -> tzinfo:
     try:
         return ZoneInfo(period.zone)
-    except (KeyError, OSError, ValueError):  # It has no name, or one that this system lacks.
+    except KeyError, OSError, ValueError:  # It has no name, or one that this system lacks.
         return timezone(timedelta(minutes=period.offset_minutes))

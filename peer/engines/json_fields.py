@@ -31,7 +31,7 @@ def parse_object(text: str, parse_float: Callable[[str], float] = float) -> Json
         return read_object(
             json.loads(text, strict=False, parse_int=_parse_integer, parse_float=parse_float)
         )
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return {}
 
 

@@ -51,7 +51,7 @@ def find_server() -> OllamaServer | None:
         netloc = (f"[{host}]" if ":" in host else host) + (f":{port}" if port else "")
         url = f"{parts.scheme}://{netloc}"
         response = send_request(f"{url}/api/tags", None, {}, _LOOKUP_TIMEOUT_S, use_proxy=False)
-    except (HttpRequestError, ValueError):
+    except HttpRequestError, ValueError:
         return None
     listing = parse_object(response.text)
     if "models" not in listing:

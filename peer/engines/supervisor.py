@@ -20,7 +20,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Generic, Literal, NamedTuple, TypeVar, get_args
+from typing import Literal, NamedTuple, get_args
 from uuid import UUID
 
 from peer.engines.interface.command import CommandEngine
@@ -49,7 +49,6 @@ POLL_INTERVAL_S = 0.5
 COMMAND_SILENCE_MS = 10_000  # After its JSON result, a command may still have to save files.
 _COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
 
-Outcome = TypeVar("Outcome")
 RunState = Literal["warm", "busy", "idle", "stuck", "compacted"]
 
 _MAX_WINDOWS = 10
@@ -81,7 +80,7 @@ class Timeouts(NamedTuple):
     retry_ms: int | None = None
 
 
-class EngineSupervisor(ABC, Generic[Outcome]):
+class EngineSupervisor[Outcome](ABC):
     """One run of an engine, which may span several processes.
 
     Attributes:
@@ -178,6 +177,7 @@ class EngineSupervisor(ABC, Generic[Outcome]):
 
     def reply_to_event(self, event: EngineEvent) -> None:
         """Act on the running process after one of its events has been recorded."""
+        return
 
     def take_notes(self, *, is_live: bool) -> str:
         """Return the new notes as one text, for the running process or else for the next one."""

@@ -8,7 +8,6 @@ them.
 from __future__ import annotations
 
 from functools import partial
-from typing import TypeVar
 
 from peer.home.storage import Home, state_keys
 from peer.home.storage.governance.documents import StoredDocument
@@ -36,8 +35,6 @@ from soma_protocol.governance.trust import (
     Trust,
 )
 from soma_protocol.records import replace
-
-T = TypeVar("T")
 
 
 def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> EffectiveDocuments:
@@ -111,12 +108,12 @@ def summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
 
 
 @memoized
-def parse_stored_body(body_type: type[T], data: bytes) -> T:
+def parse_stored_body[T](body_type: type[T], data: bytes) -> T:
     """Parse the signed body of an already verified steward document, skipping validation."""
     return wire.trusted(body_type, canonical.decode(data)["signed"])
 
 
-def parse_readable_body(body_type: type[T], stored: StoredDocument) -> T:
+def parse_readable_body[T](body_type: type[T], stored: StoredDocument) -> T:
     """Parse a stored document's body, with its encrypted texts if they have been decrypted."""
     if stored.texts is None:
         return parse_stored_body(body_type, stored.data)

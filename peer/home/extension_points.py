@@ -11,16 +11,15 @@ extensions that require it.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.home.manifest import Manifest, import_manifests
 
-T = TypeVar("T")
 _manifests: list[Manifest] = []
 _hooks: dict[type, list[Any]] = {}
 
 
-class ExtensionPoint(Generic[T]):
+class ExtensionPoint[T]:
     """An attribute of manifests that maps names to contributions of type `T`."""
 
     def __init__(self, attribute: str) -> None:
@@ -51,7 +50,7 @@ class ExtensionPoint(Generic[T]):
 _HOOKS = ExtensionPoint[type]("hooks")
 
 
-def list_hooks(base: type[T]) -> Sequence[T]:
+def list_hooks[T](base: type[T]) -> Sequence[T]:
     """Return an instance of each extension's subclass of a hook class, in the order of manifests.
 
     A *hook class* groups the places at which one part of the product calls extensions. Its methods

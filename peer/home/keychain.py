@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from peer.home.caller import Caller, get_agent_name
 from peer.home.clock import Entropy
@@ -27,7 +27,6 @@ from soma_protocol.errors import HumanNeededError
 if TYPE_CHECKING:
     from keyring.backend import KeyringBackend
 
-T = TypeVar("T")
 
 SERVICE = "soma-network"
 _TERMINAL_TIMEOUT_S = 30.0  # The user may have to type a password into a dialog.
@@ -85,7 +84,7 @@ def delete_secret(entry: str) -> None:
         _call(lambda backend: backend.delete_password(SERVICE, entry))
 
 
-def _call(operation: Callable[[KeyringBackend], T]) -> T:
+def _call[T](operation: Callable[[KeyringBackend], T]) -> T:
     """Run an operation in a thread, which is abandoned if it exceeds the time limit."""
     if get_agent_name(Caller()):
         raise KeychainError("an agent may not use the keychain")

@@ -168,7 +168,7 @@ def query_git(
         ).stdout
     except subprocess.TimeoutExpired as error:
         output = error.stdout if accepts_partial and error.stdout else b""
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return output.decode(errors="replace")
 
@@ -196,5 +196,5 @@ def _read_text(directory: str, name: str) -> str:
     try:
         with open(path, "rb") as file:
             return decode_losslessly(file.read(_MAX_FILE_BYTES)).replace("\0", "").strip()
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""

@@ -7,15 +7,13 @@ disk would otherwise look like a bug in the application's code.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 from soma_protocol.errors import HomeError
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def call_safely(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | Exception:
+def call_safely[**P, T](
+    function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> T | Exception:
     """Call a function and return its result, or the exception that it raised.
 
     Raises:

@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TextIO, TypeVar
+from typing import TYPE_CHECKING, Any, TextIO
 
 from peer.home.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.home.storage.paths import (
@@ -35,7 +35,6 @@ from soma_registry.interface import Entry, Rank, ReportsProgress, Share
 if TYPE_CHECKING:
     from soma_registry.nats import NatsShare, StreamWatcher
 
-T = TypeVar("T")
 DEFAULT_TIMEOUT_S = 5.0
 RATE_LIMITED_EXTRA_MS = 8_000  # Added to timeouts, because one fetch takes several round trips.
 
@@ -45,7 +44,7 @@ def get_extra_time_ms(share: Share) -> int:
     return RATE_LIMITED_EXTRA_MS if get_batching(share).is_rate_limited else 0
 
 
-def call_with_timeout(
+def call_with_timeout[T](
     operation: Callable[[], T], timeout_s: float | None = None, *, share: Share | None = None
 ) -> T:
     """Run a shared-folder operation in a thread, and abandon it if it does not finish in time.
@@ -200,7 +199,7 @@ class WatchdogShare:
         """Set the advice that is printed if the watchdog ends the process."""
         self.stall_hint = text
 
-    def run_operation(self, verb: str, path: str, operation: Callable[[], T]) -> T:
+    def run_operation[T](self, verb: str, path: str, operation: Callable[[], T]) -> T:
         """Run a shared-folder operation that may hang, and track its duration.
 
         Args:
@@ -310,7 +309,7 @@ class DeadlineShare(WatchdogShare):
         super().__init__(inner, clock)
         self._deadline_ms = deadline_ms
 
-    def run_operation(self, verb: str, path: str, operation: Callable[[], T]) -> T:
+    def run_operation[T](self, verb: str, path: str, operation: Callable[[], T]) -> T:
         """Run a shared-folder operation in a thread, and abandon it at the deadline.
 
         An abandoned write has the same effect as one that was interrupted by a crash. The arguments

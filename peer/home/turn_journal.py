@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
     from peer.home.storage.mail.messages import StoredMessage
@@ -36,20 +36,15 @@ class SendAction(NamedTuple):
     actions: ActionList | None = None
 
 
-PeerT_contra = TypeVar(
-    "PeerT_contra", contravariant=True
-)  # `LocalPeer`, which imports this module.
-
-
-class TurnJournal(Protocol[PeerT_contra]):
+class TurnJournal[PeerT](Protocol):
     """The journal of an agent's turns. The argument `peer` is the agent, with its caller."""
 
-    def get_depth(self, peer: PeerT_contra) -> int | None:
+    def get_depth(self, peer: PeerT) -> int | None:
         """Return the latest turn's position in its chain, or None before the first turn."""
 
     def begin_send(
         self,
-        peer: PeerT_contra,
+        peer: PeerT,
         recipients: Sequence[tuple[str, str]],
         bodies: Sequence[Body],
         re: str | None,
@@ -63,7 +58,7 @@ class TurnJournal(Protocol[PeerT_contra]):
             UsageError: The caller's turn has ended.
         """
 
-    def was_sent_by_earlier_turn(self, peer: PeerT_contra, item_id: str) -> bool:
+    def was_sent_by_earlier_turn(self, peer: PeerT, item_id: str) -> bool:
         """Return whether the caller is a turn that repeats or continues the one that sent an item.
 
         An operation that refuses to do the same thing twice must not fail such a turn.

@@ -295,7 +295,7 @@ def _refuse_old_folder(path: str) -> None:
 
     try:
         marker = b"" if is_url(path) else fetch_marker(path)
-    except (ShareError, UsageError):
+    except ShareError, UsageError:
         return
     refuse_old_marker(marker)
 
@@ -304,7 +304,7 @@ def _read_marker_ids(path: str) -> tuple[str | None, str]:
     """Return the network id and cluster in a folder's marker, or (None, "") if it is invalid."""
     try:
         return _fetch_marker_ids(path)
-    except (ShareError, UsageError):  # UsageError means that the path is not a folder.
+    except ShareError, UsageError:  # UsageError means that the path is not a folder.
         return None, ""
 
 

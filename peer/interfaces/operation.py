@@ -28,12 +28,9 @@ from typing import (
     TYPE_CHECKING,
     Any,
     Concatenate,
-    Generic,
     Literal,
     NamedTuple,
-    ParamSpec,
     Self,
-    TypeVar,
     overload,
 )
 
@@ -45,10 +42,6 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 if TYPE_CHECKING:
     from peer.interfaces.handle import PeerHandle
 
-P = ParamSpec("P")
-S = TypeVar("S")
-T_co = TypeVar("T_co", covariant=True)
-T = TypeVar("T")
 # The user may always call an operation, as a command or from Python. `agent` allows the same to
 # agents. The others add it to the dashboard, the chat, or the tools of one kind of MCP server.
 ServerKind = Literal["turn", "session", "task"]
@@ -69,7 +62,7 @@ class IdLine(str):
     __slots__ = ()
 
 
-class Result(NamedTuple, Generic[T_co]):
+class Result[T](NamedTuple):
     """The outcome of an operation, for programs and for people.
 
     Attributes:
@@ -82,7 +75,7 @@ class Result(NamedTuple, Generic[T_co]):
         on_shown: Runs once the result has reached the caller, for example to mark it as read.
     """
 
-    value: T_co
+    value: T
     lines: Iterable[str]
     warnings: Iterable[str | None] = ()
     json: object = None
@@ -125,7 +118,7 @@ class Tool(NamedTuple):
     needs_others: bool = False
 
 
-class Operation(Generic[S, P, T]):
+class Operation[S, **P, T]:
     """A typed function with its permitted callers. Assigned in the class `Peer`, it is a method.
 
     Its first parameter, the subject, is a `LocalPeer`, or a `SigningSession` if it `signs`. One
@@ -246,7 +239,7 @@ class Operation(Generic[S, P, T]):
         return list_parameters(self.function)
 
 
-def operation(
+def operation[S, **P, T](
     words: str,
     *,
     examples: Sequence[str],

@@ -141,7 +141,7 @@ def _get_request_keys(request: bytes) -> tuple[str, str]:
     try:
         fields = canonical.decode(request)["signed"]
         return str(fields["ticket"]), str(fields["key"])
-    except (RuleError, KeyError, TypeError):
+    except RuleError, KeyError, TypeError:
         return "", ""
 
 

@@ -163,7 +163,7 @@ def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
     try:
         data = peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
         cluster, root = verify_network_marker(data, None)
-    except (MissingError, OversizedError, SpecialFileError, WrongShareError):
+    except MissingError, OversizedError, SpecialFileError, WrongShareError:
         obstacles = [layout.MARKER]
     else:
         if (root.hash, cluster) == (peer.identity.network, peer.identity.cluster):

@@ -27,5 +27,5 @@ def convert_to_local_time(moment: datetime) -> datetime:
     """Convert an aware time to the machine's time zone, or keep its zone if the system cannot."""
     try:
         return moment.astimezone()
-    except (OSError, OverflowError, ValueError):
+    except OSError, OverflowError, ValueError:
         return moment

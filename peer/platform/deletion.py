@@ -31,7 +31,7 @@ def delete_tree(path: str) -> None:
         _empty_directory(path)
         os.rmdir(path)
     else:
-        shutil.rmtree(path, onerror=_retry_read_only)
+        shutil.rmtree(path, onexc=_retry_read_only)
 
 
 def is_real_directory(path: str) -> bool:

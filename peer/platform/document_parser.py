@@ -107,7 +107,7 @@ def _convert_workbook(content: bytes) -> Iterator[str]:
         label = f"Sheet {index + 1} of {len(sheets)} ({_format_cell(metadata.name)}{hidden})"
         try:
             yield from _convert_sheet(workbook.get_sheet_by_index(index), label)
-        except (calamine.CalamineError, OSError):
+        except calamine.CalamineError, OSError:
             omitted_count += 1
             yield f"[{label} is omitted, because it is damaged, too large or no table.]"
     if omitted_count == len(sheets):

@@ -48,7 +48,7 @@ def read_variable(pid: int, name: str) -> str | None:
 
         try:
             environment: dict[str, str] = psutil.Process(pid).environ()
-        except (psutil.Error, OSError):
+        except psutil.Error, OSError:
             return None
         return environment.get(name)
 
@@ -59,7 +59,7 @@ def list_pids() -> list[int]:
 
     try:
         return psutil.pids()
-    except (OSError, IndexError):  # psutil does not expect an empty process table.
+    except OSError, IndexError:  # psutil does not expect an empty process table.
         return []
 
 
@@ -69,7 +69,7 @@ def is_process_running(pid: int) -> bool:
 
     try:
         return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return False
 
 
@@ -122,7 +122,7 @@ def describe_process(pid: int) -> str:
 
     try:
         return f"{pid}:{psutil.Process(pid).create_time():.0f}"
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return f"{pid}:"
 
 
@@ -136,7 +136,7 @@ def read_command_line(pid: int) -> list[str]:
 
     try:
         return list(psutil.Process(pid).cmdline())
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return []
 
 
@@ -165,7 +165,7 @@ def list_open_files(pid: int) -> list[str]:
 
     try:
         return [file.path for file in psutil.Process(pid).open_files()]
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return []
 
 
@@ -194,7 +194,7 @@ def list_descendants(pid: int) -> list[int]:
 
     try:
         return [child.pid for child in psutil.Process(pid).children(recursive=True)]
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return []
 
 

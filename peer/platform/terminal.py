@@ -53,7 +53,7 @@ def is_world_readable_file(stream: IO[Any] | None) -> bool:
     else:
         try:
             mode = os.fstat(stream.fileno()).st_mode if stream else 0
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         return stat.S_ISREG(mode) and bool(mode & stat.S_IROTH)
 
@@ -73,7 +73,7 @@ def get_columns(descriptor: int = 1) -> int:
     """
     try:
         columns = int(os.environ.get("COLUMNS") or os.get_terminal_size(descriptor).columns)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return DEFAULT_COLUMNS
     return columns or DEFAULT_COLUMNS
 

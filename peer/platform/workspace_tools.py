@@ -142,7 +142,7 @@ class WorkspaceTools:
         for name in self._find_files(path, glob):
             try:
                 content = self._read_content(name)
-            except (OSError, ToolError):
+            except OSError, ToolError:
                 continue
             for number, line in enumerate(() if b"\0" in content else content.splitlines(), 1):
                 if pattern.search(text := line.decode(errors="replace")):

@@ -160,6 +160,6 @@ def _has_value(value: Any, location: Location) -> bool:
     try:
         for key in location:
             value = value[key]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return False
     return True

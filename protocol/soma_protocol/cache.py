@@ -13,13 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from functools import wraps
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 @record
@@ -68,7 +65,7 @@ def enable_cache(max_entries: int) -> Iterator[None]:
         _active_caches.remove(cache)
 
 
-def memoized(function: Callable[P, T]) -> Callable[P, T]:
+def memoized[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Decorate a pure function so that positional calls are cached inside `enable_cache`."""
 
     @wraps(function)
@@ -98,7 +95,7 @@ def _call_capturing_rule_error(function: Callable[..., Any], arguments: tuple[An
         return _CachedError(error.rule, error.reason)
 
 
-def prime_cache(function: Callable[..., T], arguments: tuple[Hashable, ...], result: T) -> None:
+def prime_cache[T](function: Callable[..., T], arguments: tuple[Hashable, ...], result: T) -> None:
     """Store the known result of a memoized call, so that it need not be computed.
 
     Args:

@@ -66,7 +66,7 @@ def can_encrypt(key: str) -> bool:
     """Return whether a base64url X25519 public key is well formed and not of small order."""
     try:
         DecryptionKey(bytes(32)).exchange(canonical.decode_base64(key, 32))
-    except (ValueError, RuleError):
+    except ValueError, RuleError:
         return False
     return True
 

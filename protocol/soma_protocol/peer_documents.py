@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
+from typing import Annotated, Any, Final, Literal, Protocol
 
 from soma_protocol import canonical, limits, wire
 from soma_protocol.cache import memoized
@@ -66,9 +66,6 @@ class PeerDocument(Protocol):
         """The public key that signs the document."""
 
 
-T = TypeVar("T", bound=PeerDocument)
-
-
 def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
     """Sign and encode a join request, heartbeat or receipt; raise ValueError if too large."""
     data = sign_envelope(document.type, wire.dump(document), [signer])
@@ -79,7 +76,7 @@ def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
     return data
 
 
-def verify_peer_document(
+def verify_peer_document[T: PeerDocument](
     data: bytes,
     type_: str,
     document_class: type[T],
@@ -104,7 +101,7 @@ def verify_peer_document(
     return _verify_envelope(envelope, document_class, rule_prefix, expected)
 
 
-def _verify_envelope(
+def _verify_envelope[T: PeerDocument](
     envelope: Envelope, document_class: type[T], rule_prefix: str, expected: Mapping[str, str]
 ) -> T:
     document = wire.validate(document_class, envelope.body, f"{rule_prefix}-1")

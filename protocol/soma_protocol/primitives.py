@@ -15,7 +15,7 @@ try:
     ChaCha20Poly1305 = openssl.aead.ChaCha20Poly1305
     load_x25519_private_key = openssl.x25519.from_private_bytes
     load_x25519_public_key = openssl.x25519.from_public_bytes
-except (ImportError, AttributeError):
+except ImportError, AttributeError:
     from cryptography.hazmat.primitives.asymmetric import x25519
     from cryptography.hazmat.primitives.ciphers import aead
 

@@ -23,10 +23,7 @@ from collections.abc import Callable
 from copy import copy
 from dataclasses import MISSING, Field, FrozenInstanceError, field, make_dataclass
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar, dataclass_transform, overload
-
-T = TypeVar("T")
-
+from typing import TYPE_CHECKING, Any, dataclass_transform, overload
 
 _GENERATE_INIT_THRESHOLD = 100  # After this many instances, generating `__init__` pays off.
 
@@ -92,9 +89,9 @@ class _RecordInfo:
 
 
 @overload
-def record(cls: type[T], /) -> type[T]: ...
+def record[T](cls: type[T], /) -> type[T]: ...
 @overload
-def record(*, kw_only: bool = False, frozen: bool = True) -> Callable[[type[T]], type[T]]: ...
+def record[T](*, kw_only: bool = False, frozen: bool = True) -> Callable[[type[T]], type[T]]: ...
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def record(cls: type[Any] | None = None, /, *, kw_only: bool = False, frozen: bool = True) -> Any:
     """Turn a class into a slotted dataclass without the start-up cost of `@dataclass`.
@@ -147,13 +144,13 @@ def field_names(record_or_class: Any) -> tuple[str, ...]:
     return info.names
 
 
-def replace(instance: T, /, **changes: Any) -> T:
+def replace[T](instance: T, /, **changes: Any) -> T:
     """Return a copy of a record with some fields changed, like a faster `dataclasses.replace`."""
     info: _RecordInfo = instance.__record__  # type: ignore[attr-defined]
     return type(instance)(**({name: getattr(instance, name) for name in info.hints} | changes))
 
 
-def project(cls: type[T], source: Any, /, **changes: Any) -> T:
+def project[T](cls: type[T], source: Any, /, **changes: Any) -> T:
     """Build a record from the fields that its class has in common with another record.
 
     Args:
@@ -240,7 +237,7 @@ def _shared_reduce(self: Any) -> tuple[Any, ...]:
     )
 
 
-def _rebuild_record(cls: type[T], values: dict[str, Any]) -> T:
+def _rebuild_record[T](cls: type[T], values: dict[str, Any]) -> T:
     return cls(**values)
 
 

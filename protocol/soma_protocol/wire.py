@@ -25,7 +25,6 @@ from types import NoneType, UnionType
 from typing import (
     Annotated,
     Any,
-    TypeVar,
     Union,
     get_args,
     get_origin,
@@ -48,7 +47,6 @@ from soma_protocol.names import (
 )
 from soma_protocol.records import declared_defaults, field_names
 
-T = TypeVar("T")
 Converter = Callable[[Any], Any]
 
 # These caches are filled on first use. They stay small because the set of classes is fixed.
@@ -131,7 +129,7 @@ class _Unchecked:
         return {"type": "any"}
 
 
-def validate(cls: type[T], body: bytes, rule: str) -> T:
+def validate[T](cls: type[T], body: bytes, rule: str) -> T:
     """Parse and validate untrusted JSON as a wire type.
 
     Args:
@@ -194,7 +192,7 @@ def _dump_value(value: Any) -> Any:
     return dump(value) if hasattr(value, "__record__") else value
 
 
-def trusted(cls: type[T], value: dict[str, Any]) -> T:
+def trusted[T](cls: type[T], value: dict[str, Any]) -> T:
     """Build a record from decoded JSON without validating it; for already validated data."""
     converters = _converters.setdefault(cls, {})
     fields = {}

@@ -30,7 +30,7 @@ def get_blob_sizes(share: Share, author: str, hashes: Collection[str]) -> dict[s
 
     try:
         entries = share.list_entries(layout.blobs_folder(author), len(hashes), rank)
-    except (MissingError, SpecialFileError):
+    except MissingError, SpecialFileError:
         return {}
     return {entry.name: entry.size for entry in entries}
 

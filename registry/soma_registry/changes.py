@@ -84,6 +84,6 @@ def _describe_heartbeat_change(
             return f"{author} keeps mail {heartbeat['seq']}"
         if feed is not None and feed["seq"] > feeds.get((author, feed["epoch"]), 0):
             return f"{author} {feed['epoch']} {feed['seq']}"
-    except (RuleError, KeyError, TypeError):  # The next tick reports the invalid heartbeat.
+    except RuleError, KeyError, TypeError:  # The next tick reports the invalid heartbeat.
         return None
     return None

@@ -22,7 +22,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import islice
 from time import sleep
-from typing import TypeVar
 
 from soma_protocol.errors import OversizedError, ShareError, ShareUnavailableError
 from soma_registry.filesystem import (
@@ -71,8 +70,6 @@ _RETRY_DELAYS_S = (0.001, 0.004, 0.016)
 
 _WRITE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | SAFE_OPEN_FLAGS
 _SYNC_FLAGS = SYNC_ACCESS_MODE | SAFE_OPEN_FLAGS
-
-T = TypeVar("T")
 
 
 def _ignore_progress() -> None:
@@ -434,7 +431,7 @@ class FolderShare:
         """Return a predicate that tells an in-use error from a lack of write permission."""
         return lambda error: may_be_in_use(error) and is_writable(directory)
 
-    def _retry_while_in_use(
+    def _retry_while_in_use[T](
         self,
         action: Callable[[], T],
         is_in_use: Callable[[OSError], bool] = is_sharing_violation,

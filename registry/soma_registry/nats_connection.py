@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence, Set
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
 from soma_protocol.errors import (
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from nats.aio.msg import Msg
     from nats.aio.subscription import Subscription
 
-T = TypeVar("T")
 # A round of a leader election takes up to 9 s (`maxElectionTimeoutDefault` in nats-server's
 # `raft.go`). This allows for two rounds, and for a request that is lost just before they end.
 RETRY_TIMEOUT_S = 22.0
@@ -113,7 +112,7 @@ class NatsConnection:
         except errors.Error as error:
             raise ShareUnavailableError(f"lost the connection to {self.hosts} ({error})") from error
 
-    def _run_blocking(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run_blocking[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, _get_event_loop()).result()
 
     async def _request_all(self, requests: Sequence[NatsRequest]) -> list[dict[str, Any]]:

@@ -64,7 +64,7 @@ def write_own_file_chunks(
 def _write_with_repair(share: Share, owner: str, path: str, write: Callable[[], None]) -> None:
     try:
         write()
-    except (MissingError, SpecialFileError):
+    except MissingError, SpecialFileError:
         _check_mounted(share)
         ensure_own_folder(share, owner, path.rpartition("/")[0])
         _remove_if_folder(share, path)
@@ -109,7 +109,7 @@ def has_required_folders(share: Share, owner: str) -> bool:
     try:
         share.list_names(layout.inbox_folder(owner), 1)
         share.list_names(layout.feed_folder(owner), 1)
-    except (MissingError, SpecialFileError):
+    except MissingError, SpecialFileError:
         return False
     return True
 
@@ -128,7 +128,7 @@ def _check_mounted(share: Share) -> None:
 def _remove_if_folder(share: Share, path: str) -> None:
     try:
         share.list_names(path, 1)
-    except (MissingError, SpecialFileError):
+    except MissingError, SpecialFileError:
         return  # Either nothing is there, or a rename can replace it.
     share.remove(path)
 

@@ -16,7 +16,6 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from peer.bus.mail.send import send_items
 from peer.home import keys
@@ -50,7 +49,6 @@ SUCCESS = (0,)
 SUCCESS_OR_SHARE_FAILED = (0, SHARE_FAILED)  # Allowed while the drive is faulty.
 MAX_CONCURRENT_COMMANDS = 20
 
-T = TypeVar("T")
 Command = tuple[str, ...]  # The peer, the subcommand and its arguments.
 RunningCommand = tuple[Command, Future[CliResult]]
 
@@ -115,7 +113,7 @@ class ProcessCluster:
             self._retry(partial(admit_peer, signing, name, None, reuse=False, confirm=_refuse))
         self._retry(self.tick)
 
-    def _retry(self, action: Callable[[], T]) -> T:
+    def _retry[T](self, action: Callable[[], T]) -> T:
         """Retry an action for a while, since one mount may see another's writes late."""
 
         def attempt() -> list[T]:
@@ -192,7 +190,7 @@ class ProcessCluster:
         peer.raw_share = FaultyShare(peer.raw_share, [])
         return peer
 
-    def inspect_peer(self, name: str, query: Callable[[LocalPeer], T]) -> T:
+    def inspect_peer[T](self, name: str, query: Callable[[LocalPeer], T]) -> T:
         """Open a peer, return the result of `query` on it and close it."""
         peer = self.open_peer(name)
         try:

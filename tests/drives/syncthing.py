@@ -61,7 +61,7 @@ class Instance:
         try:
             with opener.open(request, timeout=10) as response:
                 text = response.read()
-        except (urllib.error.URLError, ConnectionError, TimeoutError):
+        except urllib.error.URLError, ConnectionError, TimeoutError:
             return None
         return json.loads(text) if text.strip() else {}
 

@@ -377,5 +377,5 @@ def _is_torn(data: bytes) -> bool:
 def _has_same_root(first: bytes, second: bytes) -> bool:
     try:
         return bool(canonical.decode(first)["root"] == canonical.decode(second)["root"])
-    except (RuleError, KeyError, TypeError):
+    except RuleError, KeyError, TypeError:
         return False

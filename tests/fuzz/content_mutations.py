@@ -161,7 +161,7 @@ def make_json_mutation(change: Callable[[Any, Any, Random], None]) -> Mutation:
         change(*rng.choice(locations), rng)
         try:
             return canonical.encode(value)
-        except (ValueError, TypeError, RuleError):
+        except ValueError, TypeError, RuleError:
             return json.dumps(value, separators=(",", ":"), sort_keys=True).encode(
                 "utf-8", "surrogatepass"
             )
@@ -243,7 +243,7 @@ def null_page_items(data: bytes, rng: Random) -> bytes:
         for offset in rng.sample(range(len(items)), rng.randint(1, len(items))):
             items[offset] = None
         return canonical.encode(value)
-    except (RuleError, KeyError, TypeError, ValueError):
+    except RuleError, KeyError, TypeError, ValueError:
         return data
 
 

@@ -43,7 +43,7 @@ def apply_forgery(forgery: Forgery, data: bytes, rng: Random, keys: AttackerKeys
         value["signed"]["type"], value["signatures"][0]["key"]
         forgery(value, rng, keys)
         return canonical.encode(value)
-    except (RuleError, KeyError, TypeError, IndexError, ValueError, AttributeError):
+    except RuleError, KeyError, TypeError, IndexError, ValueError, AttributeError:
         return data
 
 

@@ -52,7 +52,7 @@ class RecordingShare:
     def read(self, path: str, bytes_max: int) -> bytes:
         try:
             data = self._memory.read(path, bytes_max)
-        except (OversizedError, SpecialFileError):
+        except OversizedError, SpecialFileError:
             self._record_read(path, UNREADABLE)
             raise
         self._record_read(path, sha256(data).hexdigest())

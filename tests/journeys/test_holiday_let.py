@@ -44,7 +44,7 @@ The calendar's path is {radicale.CALENDAR_PATH}. Add each invoice to the file le
 """
 LEDGER = "invoice,euros\nC-16,80.00\n"
 OFFER = "The flat is free from 2030-07-06 to 2030-07-13, for 650 euros."
-Script = Generator[Response, str, None]
+Script = Generator[Response, str]
 
 
 def use_tool(name: str, /, **arguments: object) -> Response:

@@ -777,7 +777,7 @@ def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
                     network.send_on_current_share(name, audience, f"{number}")
                 case _:
                     network.tick_on_current_share(name)
-        except (ShareError, Killed):
+        except ShareError, Killed:
             network.restart(name)
         except HumanNeededError:
             pass  # The user repairs below.

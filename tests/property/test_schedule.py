@@ -78,7 +78,9 @@ def timetables(draw: st.DrawFn) -> tuple[Schedule, frozenset[int], frozenset[int
     minutes = draw(st.sampled_from([minutes, frozenset({0}), frozenset(range(0, 60, 15))]))
     cron = f"{','.join(map(str, sorted(minutes)))} {','.join(map(str, sorted(hours)))} * * *"
     begin = to_ms(datetime(2026, draw(st.integers(1, 12)), draw(st.integers(1, 28)), tzinfo=UTC))
-    near_change = bool(find_offset_changes(zone)) and draw(st.sampled_from([True, True, True, False]))
+    near_change = bool(find_offset_changes(zone)) and draw(
+        st.sampled_from([True, True, True, False])
+    )
     if near_change:
         begin = draw(st.sampled_from(find_offset_changes(zone))) - draw(st.integers(0, 40)) * HOUR
     return Schedule(cron, zone), minutes, hours, begin

@@ -112,7 +112,7 @@ def verify_with_backend(key: bytes, message: bytes, signature: bytes) -> bool:
     """Verify with `cryptography` alone, without our extra checks."""
     try:
         Ed25519PublicKey.from_public_bytes(key).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -125,6 +125,9 @@ def test_placeholder_passes_no_expectation(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_team_is_refused(options: dict[str, Any]) -> None:
-    valid: dict[str, Any] = {"directory": str(TEAMS / "shop"), "connections": {"stripe": StandIn(str)}}
+    valid: dict[str, Any] = {
+        "directory": str(TEAMS / "shop"),
+        "connections": {"stripe": StandIn(str)},
+    }
     with pytest.raises(UsageError):
         simulate(Scenario(teams=[Team(**valid | options)]))

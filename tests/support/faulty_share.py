@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from soma_protocol.errors import (
     MissingError,
@@ -28,8 +28,6 @@ from soma_protocol.errors import (
 )
 from soma_registry.interface import Entry, Rank, Share, read_sequentially
 from tests.simulation.simulator.drive import Killed
-
-T = TypeVar("T")
 
 _FILE_WRITES = ("place", "place_file")
 _WRITES = (*_FILE_WRITES, "remove", "make_folder")
@@ -213,7 +211,7 @@ class FaultyShare:
         if self._tracks_history and data not in self.get_history(path)[-1:]:
             self._history[path] = [*self.get_history(path)[-1:], data]
 
-    def _call(self, op: str, path: str, run: Callable[[], T], data: bytes = b"") -> T:
+    def _call[T](self, op: str, path: str, run: Callable[[], T], data: bytes = b"") -> T:
         """Record a call and run it, unless a due fault takes it over."""
         call = Call(op, path)
         self.calls.append(call)

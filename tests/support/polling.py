@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 WAIT_TIMEOUT_S = 60  # Generous, because the machine may be busy.
-T = TypeVar("T")
 
 
 class WaitTimeoutError(AssertionError):
     """A condition did not become true in time."""
 
 
-def wait_until(
+def wait_until[T](
     read: Callable[[], T],
     message: str | Callable[[], object] = "",
     *,

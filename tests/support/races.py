@@ -10,13 +10,11 @@ from collections.abc import Callable
 from itertools import combinations
 from pathlib import Path
 from types import FrameType
-from typing import TypeVar
 
-T = TypeVar("T")
 _FILE_SYSTEM_MODULES = ("posix", "io", "_io")
 
 
-def race_swap(operation: Callable[[], T], first: Path, second: Path) -> list[T]:
+def race_swap[T](operation: Callable[[], T], first: Path, second: Path) -> list[T]:
     """Repeat an operation, with two paths exchanged during each range of its system calls.
 
     Args:

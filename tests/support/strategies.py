@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -39,7 +39,6 @@ from soma_protocol.signing import Signer
 from tests.support.samples import AUTHOR, CORE, NETWORK, RECEIPT, RECIPIENT
 
 Json = Any
-T = TypeVar("T")
 
 
 def scaled_examples(full_count: int) -> int:
@@ -48,7 +47,7 @@ def scaled_examples(full_count: int) -> int:
     return max(1, round(full_count * factor))
 
 
-def sample_cases(cases: Sequence[T]) -> Sequence[T]:
+def sample_cases[T](cases: Sequence[T]) -> Sequence[T]:
     """Return a random subset of the cases, in order, sized by the active profile."""
     count = min(scaled_examples(len(cases)), len(cases))
     return [cases[index] for index in sorted(random.sample(range(len(cases)), count))]
@@ -64,7 +63,7 @@ def pairwise_params(first_values: Collection[Any], second_values: Collection[Any
     ]
 
 
-def capture_rule_error(call: Callable[[], T]) -> tuple[T | None, str | None]:
+def capture_rule_error[T](call: Callable[[], T]) -> tuple[T | None, str | None]:
     """Return `(result, None)`, or `(None, rule id)` if the call raises `RuleError`."""
     try:
         return call(), None

@@ -130,7 +130,10 @@ class Team:
     def configure(self, name: str, **options: Any) -> None:
         """Replace an agent's options, as `peer agent add` does."""
         home = self[name].home
-        defaults: dict[str, Any] = {"directory": str(self.network.base / name), "function": "agent.py:turn"}
+        defaults: dict[str, Any] = {
+            "directory": str(self.network.base / name),
+            "function": "agent.py:turn",
+        }
         with home.transaction():
             save_agent_config(home, AgentConfig(**(defaults | options)))
             homes.set_value(home, state_keys.AGENT_ADDED_AT, self.clock.wall_ms())

@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Sequence
-from typing import TypeVar
 
 from peer.agents.briefing.mail import describe_mail, find_sent_mail, list_mail_history
 from peer.agents.briefing.models import (
@@ -61,7 +60,6 @@ from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageErro
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
-T = TypeVar("T")
 MAX_ENTRIES = 5  # For limited sections, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
 MAX_ROUTINES = 10
@@ -100,7 +98,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     given = [cause for cause in store.list_causes("pending", "arrived") if cause.turn_id == turn.id]
     omitted: dict[str, int] = {}
 
-    def keep_first(name: str, entries: Sequence[T], limit: int) -> tuple[T, ...]:
+    def keep_first[T](name: str, entries: Sequence[T], limit: int) -> tuple[T, ...]:
         if len(entries) > limit:
             omitted[name] = len(entries) - limit
         return tuple(entries[:limit])
@@ -521,7 +519,7 @@ def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[st
         return [saved.path for saved in save_attachments(peer, message, folder)]
     except UsageError as error:  # The disk is full, so the turn is postponed.
         raise OSError(str(error)) from error
-    except (NotFoundError, RuleError, ShareError):  # Waiting for it would block all other mail.
+    except NotFoundError, RuleError, ShareError:  # Waiting for it would block all other mail.
         return None
 
 

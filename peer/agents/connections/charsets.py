@@ -27,6 +27,6 @@ def find_codec(charset: str) -> str:
     name = charset.strip("\"' ").lower().removeprefix("x-").removesuffix("-i")
     try:
         codec = codecs.lookup(_ALIASES.get(name, name)).name
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return ""
     return "" if codec in _OTHER_CODECS else _EXTENSIONS.get(codec, codec)

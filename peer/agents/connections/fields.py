@@ -402,7 +402,7 @@ def _load_correction(field: Field, text: str) -> Any:
         return text
     try:
         value = load_json(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         value = text
     if isinstance(field.value, Number) and not isinstance(value, Number):
         raise UsageError(f"{one_line(field.name, 60)} must remain a number", "use only digits")

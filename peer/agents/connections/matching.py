@@ -190,7 +190,7 @@ def _matches_text(pattern: str, value: Any) -> bool:
     if not isinstance(value, str) or _is_empty(value):
         return False
     patterns, parts = _SEPARATOR.split(pattern), _SEPARATOR.split(value)
-    return len(patterns) == len(parts) and all(map(_matches_part, patterns, parts))
+    return len(patterns) == len(parts) and all(map(_matches_part, patterns, parts, strict=True))
 
 
 def _matches_part(pattern: str, text: str) -> bool:

@@ -61,7 +61,7 @@ def _normalize_arguments(call: Call) -> Call:
         load_json(call.data or "{}")
         arguments = exact_json.loads(call.data or "{}")
         data = exact_json.dumps(arguments, sort_keys=True)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         arguments = None
     if call.path or not isinstance(arguments, dict):
         raise UsageError(

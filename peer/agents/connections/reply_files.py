@@ -67,7 +67,7 @@ class ReplyFolder:
             if len(reply.text) > MAX_REPLY_CHARS:
                 [path] = self._save([ReplyFile("reply.txt", reply.text.encode())])
                 result = result._replace(text_path=path)
-        except (OSError, HomeError):
+        except OSError, HomeError:
             notice = "The reply cannot be saved as a file; the disk may be full."
             result = result._replace(notices=(*reply.notices, notice))
         is_missing = bool(result.notices) and not (result.text or result.files)

@@ -196,7 +196,7 @@ def mask_formats(text: str) -> str:
         return text
     try:
         json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return mask_spans(text, locate_formats(text, KEY_FORMATS))
     values = (match for match in re.finditer(_JSON_STRING, text) if match["colon"])
     cuts = [value.end() - 1 for value in values if _KEY_MARKER in value[0]]

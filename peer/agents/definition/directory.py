@@ -78,7 +78,7 @@ def read_beginning(directory: str, name: str, max_bytes: int) -> str:
     try:
         with open_untrusted_file(directory, name) as file:
             data = file.read(max_bytes + 1)
-    except (OSError, UsageError):
+    except OSError, UsageError:
         return ""
     text = data[:max_bytes].decode(errors="replace").strip()
     return text if len(data) <= max_bytes else f"{text}\n[{name} continues; read the file for more]"

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from peer.home.encryption.file_keys import PeerKeys
 from peer.home.local_peer import LocalPeer
@@ -33,8 +32,6 @@ from soma_protocol.file_encryption import (
 from soma_protocol.governance.documents import Member
 from soma_protocol.peer_documents import PeerDocument, sign_peer_document, verify_peer_document
 from soma_registry import layout, peer_folder
-
-Document = TypeVar("Document", bound=PeerDocument)
 
 # The documents of `peer.agents.live`.
 WATCH_FILE = "watch"
@@ -74,7 +71,7 @@ class Channel:
         """Decrypt the result of `fetch_manifest`, or raise `RuleError` if it is not authentic."""
         return self._verify(data, COPY, CopyManifest)
 
-    def fetch_document(
+    def fetch_document[Document: PeerDocument](
         self, name: str, type_: str, record_class: type[Document]
     ) -> Document | None:
         """Return a further document of the other side, or None if it is missing or not authentic.
@@ -93,7 +90,9 @@ class Channel:
         """Sign and encrypt a further document, and replace the file with a name by it."""
         self._write(name, self._encrypt(sign_peer_document(document, self.peer.signer)))
 
-    def _verify(self, data: bytes, type_: str, record_class: type[Document]) -> Document:
+    def _verify[Document: PeerDocument](
+        self, data: bytes, type_: str, record_class: type[Document]
+    ) -> Document:
         expected = {
             "network": self.peer.identity.network,
             "author": self.other.name,

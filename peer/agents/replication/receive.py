@@ -165,7 +165,7 @@ def _answer_manifest(channel: Channel, manifest: CopyManifest, *, may_write: boo
             folder = get_copy_folder(channel.peer, channel.agent)
             apply_update(folder, payload, is_complete=not update.base)
             version = update.version
-    except (RuleError, DamagedHomeError):
+    except RuleError, DamagedHomeError:
         if may_write:
             channel.publish_manifest(manifest.epoch, version, manifest.at, refused_at=manifest.at)
         raise

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.mail.threads import describe_author
@@ -60,7 +60,6 @@ _INPUT_REMARKS = {
     "unaccepted": "its delivery is not approved",
     "failed": "set aside",
 }
-_T = TypeVar("_T")
 
 
 class Mail(NamedTuple):
@@ -122,7 +121,7 @@ class TeamRecords:
         self._peers.clear()
         self._stack.close()
 
-    def read(self, name: str, query: Callable[[LocalPeer], _T]) -> _T | None:
+    def read[T](self, name: str, query: Callable[[LocalPeer], T]) -> T | None:
         """Return the result of a query on a peer's records, or None if they are not here."""
         if name == self.host.name:
             return query(self.host)
@@ -136,7 +135,7 @@ class TeamRecords:
                 self._peers[name] = self._stack.enter_context(open_agent_records(self.host, name))
             peer = self._peers[name]
             return None if peer is None else query(peer)
-        except (HomeError, RuleError):
+        except HomeError, RuleError:
             self._unreadable.add(name)
         except MALFORMED_ROW_ERRORS:
             if peer is None or peer.folder:

@@ -144,7 +144,7 @@ def _hash_files(
         try:
             if file := hash_file(root, source, signature):
                 files[path] = file
-        except (UsageError, OSError):
+        except UsageError, OSError:
             if os.path.lexists(source):
                 skipped[path] = _UNREADABLE
     return files

@@ -185,9 +185,10 @@ def restore_directory(folder: str) -> None:
 
 def _restore_record(folder: str) -> None:
     record = Path(folder, _RECORD_FILE)
-    if not record.exists():
+    try:
+        missing, dot_files, links, *rest = json.loads(record.read_bytes())
+    except FileNotFoundError, NotADirectoryError:  # `exists` would also hide an unreadable record.
         return
-    missing, dot_files, links, *rest = json.loads(record.read_bytes())
     directory, baseline = rest or (next(iter(dot_files)), None)  # Version 0.5 recorded neither.
     if baseline and os.path.isdir(directory) and not os.path.islink(directory):
         set_aside_new_files(folder, directory, Baseline(*baseline))

@@ -148,7 +148,7 @@ def apply_undo(agent: LocalPeer, confirmed: UndoPlan) -> None:
             for part in parts:
                 _change_files(part.store, part.folder, part.directory, part.current, part.planned)
                 take_snapshot(part.store, part.directory)
-        except (OSError, SomaError):
+        except OSError, SomaError:
             _roll_back(agent, stores)
             raise
         with home.transaction():

@@ -61,7 +61,7 @@ def _decode(content: bytes, charset: str, *, is_html: bool) -> str:
         charset = EncodingDetector.find_declared_encoding(content, is_html) or "utf-8-sig"
     try:
         return content.decode(charset, "replace")
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return content.decode(errors="replace")
 
 

@@ -139,7 +139,7 @@ def _read_jobs(root: str) -> list[Row] | None:
     try:
         text = read_beginning(root, _JOBS_FILE, _MAX_JOBS_BYTES)
         document = json.loads(text.removeprefix("\ufeff"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     jobs = document.get("jobs") if isinstance(document, dict) else document
     return jobs if isinstance(jobs, list) and all(isinstance(job, dict) for job in jobs) else None

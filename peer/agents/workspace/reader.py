@@ -195,7 +195,7 @@ class Workspace:
         """Return a path without its links, or "" unless that lies below the directory."""
         try:
             target = os.path.realpath(os.path.join(self._directory, path))
-        except (OSError, RecursionError):  # An engine can chain links, or remove one meanwhile.
+        except OSError, RecursionError:  # An engine can chain links, or remove one meanwhile.
             return ""
         relative = target.removeprefix(self._directory + os.sep)
         return "" if relative == target else relative.replace(os.sep, "/")
@@ -260,7 +260,7 @@ class Workspace:
                 if is_note:
                     file.seek(max(os.fstat(file.fileno()).st_size - max_bytes - 1, 0))
                 data = file.read(max_bytes + 1)
-        except (OSError, UsageError):
+        except OSError, UsageError:
             self._omit(path, "is a link or unreadable", "put a readable copy there")
             return b""
         lost_bytes = len(data) - len(data.decode(errors="ignore").encode())

@@ -9,19 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.home.extension_points import ExtensionPoint
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.neighbours import Neighbour
 from soma_protocol.peer_documents import Heartbeat, validate_extra_fields
 
-T = TypeVar("T")
 # The only section that a pool worker may write (POOL-20). `Neighbour.work` holds it.
 CAPACITY_SECTION = "work"
 
 
-class HeartbeatSection(Generic[T]):
+class HeartbeatSection[T]:
     """One field of heartbeats, with values of type `T`. A subclass overrides `build` or `fit`.
 
     Attributes:

@@ -85,7 +85,7 @@ def find_published_erasures(share: Share, identity: Identity) -> tuple[str, ...]
             page = verify_page_allowing_erasures(
                 outbox.read_page(share, None, name), identity.network
             )
-        except (ShareError, RuleError):
+        except ShareError, RuleError:
             continue
         if (page.header.key, page.header.author) == (identity.key, identity.address):
             hashes += list_erased_hashes(page)
@@ -157,7 +157,7 @@ def _read_heartbeat_claims(share: Share, identity: Identity) -> list[_EpochClaim
     try:
         data = share.read(layout.heartbeat_path(identity.name), limits.document_bytes_max)
         heartbeat = verify_heartbeat(data, identity.network, identity.address)
-    except (ShareError, RuleError):
+    except ShareError, RuleError:
         return []
     return (
         [_EpochClaim(heartbeat.earlier_epochs, heartbeat.epoch)]
@@ -175,7 +175,7 @@ def _read_receipt_claims(share: Share, identity: Identity) -> Iterator[_EpochCla
             receipt = verify_receipt(
                 data, identity.network, identity.address, f"{author}@{identity.cluster}"
             )
-        except (ShareError, RuleError):
+        except ShareError, RuleError:
             continue
         if receipt.key == identity.key:
             yield _EpochClaim(receipt.earlier_epochs, receipt.reader_epoch)
@@ -196,7 +196,7 @@ def _read_page_claims(share: Share, identity: Identity) -> Iterator[_EpochClaim]
                 header = verify_page_header(
                     outbox.read_page(share, recipient, page), identity.network
                 )
-            except (ShareError, RuleError):
+            except ShareError, RuleError:
                 continue
             if header.key == identity.key and header.author == identity.address:
                 seen.add(page.epoch8)

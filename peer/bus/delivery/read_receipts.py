@@ -66,7 +66,7 @@ def read_receipt(peer: LocalPeer, recipient: str) -> bool:
     address = peer.full_address(recipient)
     try:
         data = peer_folder.read_receipt(peer.share, recipient, peer.identity.cluster, peer.name)
-    except (MissingError, ShareDeniedError, UnknownKeyError):
+    except MissingError, ShareDeniedError, UnknownKeyError:
         return False  # A receipt for a lost key is replaced once the pages have been resent.
     except UndecryptableError as error:
         _quarantine_receipt(peer, path, error.data, error.violation, address)

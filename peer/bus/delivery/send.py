@@ -241,7 +241,7 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
             peer.home.state.put(state_keys.HAS_OUTBOX_MAIL[audience], 1)
     try:
         listing = inbox.list_author_pages(peer.share, recipient, peer.name)
-    except (ShareDeniedError, MissingError, SpecialFileError):
+    except ShareDeniedError, MissingError, SpecialFileError:
         return None
     key_state.detect_clone_in_inbox(peer, recipient, listing.sizes)
     _record_inbox_congestion(peer, audience, congested=listing.total_entries >= LARGE_INBOX_FILES)
@@ -377,7 +377,7 @@ def _push_to_inbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     """Write a page to the recipient's inbox, and return False if the inbox is unusable."""
     try:
         inbox.deliver_page(peer.share, recipient, get_page_name(peer, page), page.data)
-    except (ShareDeniedError, MissingError, SpecialFileError):
+    except ShareDeniedError, MissingError, SpecialFileError:
         return False
     return True
 

@@ -473,7 +473,7 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
             if not (is_own or _is_about_own_call(peer, name, message)):
                 return refusal + f"{name} can ask you only about its own agents' calls"
             _store_copies(peer, name, key, message, is_foreign=not is_own)
-    except (RuleError, ValueError):
+    except RuleError, ValueError:
         return refusal + "it is damaged"
     return None
 

@@ -92,7 +92,7 @@ def _write_file(folder: str, file: Attachment, chunks: Iterable[bytes]) -> Saved
     except OSError as error:
         os.unlink(path)
         raise UsageError(f"cannot write {path} ({error.strerror})") from error
-    except (HomeError, RuleError):
+    except HomeError, RuleError:
         os.unlink(path)
         raise
     return Saved(file.name, path, size)

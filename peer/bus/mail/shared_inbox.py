@@ -231,7 +231,7 @@ def receive_update(peer: LocalPeer, update: Item, audience: str) -> str | None:
     try:
         _check_sender(peer, update, audience)
         message = _unwrap_message(peer, update)
-    except (HomeError, RuleError):
+    except HomeError, RuleError:
         author = peer.short_name(update.head.author)
         return f"message {update.id[:8]} is refused: {author} may not add it to your inbox"
     if message and body.to:

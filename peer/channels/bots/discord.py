@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.request import getproxies, proxy_bypass
 
 import aiohttp
@@ -49,8 +49,6 @@ from peer.channels.bots.discord_markup import format_content, restore_text
 from peer.channels.bots.markup import StyledText, count_units
 from peer.channels.wire import BotAccount
 from peer.home.clock import SystemClock
-
-T = TypeVar("T")
 
 _MAX_EVENTS = 100
 _MAX_CODES_PER_USER = 10
@@ -106,7 +104,7 @@ class _Client(discord.Client):
                 chat = await self.open_chat(user)
                 history = chat.history(limit=_MAX_EVENTS, after=discord.Object(after))
                 messages = [message async for message in history]
-        except (discord.DiscordException, aiohttp.ClientError, OSError):
+        except discord.DiscordException, aiohttp.ClientError, OSError:
             if is_owner:
                 raise
             return []  # The position stays, so the messages are read once the chat works again.
@@ -411,7 +409,9 @@ class DiscordBot(Bot):
             if self._client:
                 self._runner.run(self._client.close())
 
-    def _call(self, action: Callable[[_Client], Awaitable[T]], timeout_s: int = 2 * TIMEOUT_S) -> T:
+    def _call[T](
+        self, action: Callable[[_Client], Awaitable[T]], timeout_s: int = 2 * TIMEOUT_S
+    ) -> T:
         """Run an action in the event loop, and wait for it."""
 
         async def run() -> T:
@@ -429,7 +429,7 @@ class DiscordBot(Bot):
             raise _convert_error(error) from None
         except (OSError, aiohttp.ClientError) as error:
             raise SendError(f"the server could not be reached ({type(error).__name__})") from None
-        except (discord.DiscordException, LookupError, TypeError, ValueError):
+        except discord.DiscordException, LookupError, TypeError, ValueError:
             raise SendError("the server at discord.url did not answer like Discord") from None
 
 

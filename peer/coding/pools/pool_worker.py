@@ -142,7 +142,7 @@ def leave_pool(peer: LocalPeer) -> None:
     try:
         if check_lease(peer) == "admitted":
             leave_network(peer)
-    except (JoinRefusedError, LeaseEndedError):
+    except JoinRefusedError, LeaseEndedError:
         peer.share.remove_many(layout.PEERS, [peer.name])
     finally:
         withdraw_request(peer.share, _load_request(peer))

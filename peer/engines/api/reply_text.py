@@ -26,7 +26,7 @@ def parse_arguments(value: object) -> Json | None:
     """Return a call's arguments from an object, or from text that encodes one, else None."""
     try:
         value = exact_json.loads(value or "{}", strict=False) if isinstance(value, str) else value
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return None
     return (value or {}) if isinstance(value, dict | None) else None
 

@@ -40,7 +40,7 @@ def decode_event(line: str) -> EngineEvent:
         transcript = tuple(TranscriptEntry(*entry) for entry in fields.pop("transcript", ()))
         windows = tuple(UsageWindow(*window) for window in fields.pop("usage_windows", ()))
         return EngineEvent(transcript=transcript, usage_windows=windows, **fields)
-    except (RecursionError, TypeError, ValueError):
+    except RecursionError, TypeError, ValueError:
         return EngineEvent(text=line)
 
 

@@ -466,7 +466,7 @@ def _split_endpoint(url: str) -> tuple[str, int]:
         parts = urlsplit(url)
         host = parts.hostname or ""
         port = parts.port or _DEFAULT_PORTS[parts.scheme]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         host = ""
     if not _HOST.fullmatch(host):
         # The URL is not shown, because it may include a password.

@@ -39,7 +39,7 @@ def resolve_shim(program: str, trusted_directory: str) -> str:
             [manager, "which", name.removesuffix(".exe").removesuffix(".cmd")]
         )
         output = subprocess.check_output(command, cwd=trusted_directory, timeout=_TIMEOUT_S)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         output = b""
     resolved = os.fsdecode(output).strip()
     if not (os.path.isabs(resolved) and find_program(resolved)):

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import hashlib
 from enum import IntEnum
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import orjson
 
 from peer.extensions.a2a.ledger import Kind, list_kinds
 from peer.home.text import Row
-
-T = TypeVar("T")
 
 
 class ErrorCode(IntEnum):
@@ -85,7 +83,7 @@ def parse_call(data: bytes) -> Call:
     return Call(request.get("id"), request["method"], request.get("params") or {})
 
 
-def get_field(parent: Row, name: str, default: T) -> T:
+def get_field[T](parent: Row, name: str, default: T) -> T:
     """Return an optional field, or raise RpcError unless it has the type of its default."""
     value: Any = parent.get(name)
     if value is None:

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from threading import Lock
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import orjson
@@ -50,7 +50,6 @@ from peer.interfaces.web.server import read_body
 from peer.service.daemon.upgrade import is_installation_replaced
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
-T = TypeVar("T")
 CARD_PATH = "/.well-known/agent-card.json"
 MAX_BODY_BYTES = 256 << 10
 MAX_WAITING_CALLS = 32
@@ -169,7 +168,7 @@ class Gateway:
             with suppress(OSError):
                 sys.stderr.write(f"peer: {one_line(text, 500)}\n")
 
-    async def _use_peer(self, action: Callable[[Peer], T]) -> T:
+    async def _use_peer[T](self, action: Callable[[Peer], T]) -> T:
         """Run an action in a worker thread, with a `Peer` of its own."""
 
         def run_action() -> T:

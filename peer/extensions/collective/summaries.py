@@ -121,7 +121,7 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
         data = peer.share.read(layout.summaries_path(bridge), bundle_bytes_max)
         # Each summary is checked for canonical form on its own, so that one cannot spoil the rest.
         bundle = wire.validate(SummaryBundle, data, "SUM-6")
-    except (MissingError, ShareDeniedError, UnknownKeyError):
+    except MissingError, ShareDeniedError, UnknownKeyError:
         return False
     except (RuleError, *INVALID_FILE_ERRORS):
         reason = "the file of summaries is malformed or too large"

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.home.config.setting_checks import check_required_command, is_custom_name, one_of
 from soma_protocol.records import declared_defaults
 
 SettingValue = str | int
-T_co = TypeVar("T_co", covariant=True)
 
 
 def define_setting(
@@ -37,8 +36,8 @@ def define_switch(default: str, description: str) -> Any:
     return define_setting(default, description, one_of("yes", "no"))
 
 
-class Section(Generic[T_co]):
-    """A section of `settings.toml`, whose values are read as `T_co`.
+class Section[T]:
+    """A section of `settings.toml`, whose values are read as `T`.
 
     Attributes:
         name: The name in the section's header.
@@ -52,7 +51,7 @@ class Section(Generic[T_co]):
     def __init__(
         self,
         name: str,
-        values_type: Callable[..., T_co],
+        values_type: Callable[..., T],
         hosted_values: Mapping[str, SettingValue] | None = None,
     ) -> None:
         """Create a section from a record of `define_setting` fields, or `dict` for free keys."""
@@ -69,7 +68,7 @@ class Section(Generic[T_co]):
         """Return the remedy for an invalid key, or None to suggest the most similar setting."""
         return None
 
-    def build(self, values: Mapping[str, SettingValue]) -> T_co:
+    def build(self, values: Mapping[str, SettingValue]) -> T:
         """Return the section with the given values by key, and the defaults of all others."""
         return self._values_type(**values)
 

@@ -16,7 +16,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from peer.home.caller import is_called_by_agent
 from peer.home.config.setting_checks import (
@@ -36,7 +36,6 @@ SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 _EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
 _MISSPELLING_SIMILARITY = 0.66  # Low enough for one wrong letter in a name of three.
-T = TypeVar("T")
 Origin = Literal["default", "file", "environment"]
 _DEFAULT_ORIGIN: Origin = "default"
 
@@ -107,7 +106,7 @@ class Settings:
     is_hosted: bool = False
     ignored_sections: tuple[str, ...] = ()
 
-    def __getitem__(self, section: Section[T]) -> T:
+    def __getitem__[T](self, section: Section[T]) -> T:
         """Return the values of a section that has no attribute."""
         values: T = _build_section(section, self.section_values, is_hosted=self.is_hosted)
         return values

@@ -118,7 +118,7 @@ def _scan_lines(source: str) -> Iterator[Statement]:
             continue  # This line cannot end a multi-line value.
         try:
             values = tomllib.loads("\n".join(lines[start : end + 1]) + "\n")
-        except (RecursionError, ValueError):
+        except RecursionError, ValueError:
             continue
         if (header := lines[start].lstrip()).startswith("["):
             keys, table, values = _list_paths(values)[-1], (), {}

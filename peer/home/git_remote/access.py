@@ -76,7 +76,7 @@ def is_public(location: GitLocation) -> bool | None:
         repository.environment = _build_anonymous_environment(str(repository.path))
         try:
             repository.run([*settings, "ls-remote", "--", url, location.ref])
-        except (LoginError, PushRefusedError):
+        except LoginError, PushRefusedError:
             return False
         except GitError as error:
             if is_guess and not isinstance(error, RateLimitError):
@@ -200,7 +200,7 @@ def _is_exposed(path: Path, exposed: list[str]) -> bool:
 def _is_plain_bare_repository(path: Path) -> bool:
     try:
         head = (path / "HEAD").read_text(encoding="utf-8")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     # With any of these, git would use another directory than the one that is checked.
     redirections = (path / ".git", Path(f"{path}.git"))

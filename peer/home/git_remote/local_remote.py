@@ -42,7 +42,7 @@ def has_harmless_settings(url: str) -> bool:
         return False
     try:
         return all(_is_harmless(Path(path + end)) for end in ("/.git", "", ".git/.git", ".git"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -175,7 +175,7 @@ class Repository:
 
         try:
             self.run(["fetch", *options, "--", self.location.url, ref], check=check_download)
-        except (_DumbProtocolError, FetchTooLargeError):
+        except _DumbProtocolError, FetchTooLargeError:
             for folder, name in self._list_loose_objects() - loose_objects:
                 delete_tree(os.path.join(folder, name))
             raise

@@ -14,7 +14,7 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from importlib import import_module
-from typing import TYPE_CHECKING, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Self, overload
 
 from peer.home.storage import state_keys
 from peer.home.storage.database import Database, Store
@@ -44,10 +44,7 @@ if TYPE_CHECKING:
     from peer.home.storage.problems import ProblemStore
 
 
-StoreT = TypeVar("StoreT", bound=Store)
-
-
-class _LazyStore(Generic[StoreT]):
+class _LazyStore[StoreT: Store]:
     """A `Home` attribute that imports and creates its store on first access.
 
     Most commands use only a few stores, and importing all of them would slow down start-up.
@@ -112,7 +109,7 @@ class Home:
     def __init__(self, db: Database) -> None:
         self.db = db
 
-    def __getitem__(self, store_type: type[StoreT]) -> StoreT:
+    def __getitem__[StoreT: Store](self, store_type: type[StoreT]) -> StoreT:
         """Return this home's instance of a store, which is created on first access."""
         name = f"{store_type.__module__}:{store_type.__name__}"
         if name not in vars(self):

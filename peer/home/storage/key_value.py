@@ -8,7 +8,7 @@ Counters only increase within an epoch, and are committed before their number is
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from peer.home.storage import state_keys
 from peer.home.storage.database import Database, Store
@@ -16,7 +16,6 @@ from peer.home.storage.state_keys import BytesKey, IntKey, Key, KeyFamily, TextK
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HomeError
 
-T = TypeVar("T")
 _MAX_CACHED_MISSES = 200  # Beyond this many entries, absent keys are no longer cached.
 
 
@@ -103,7 +102,7 @@ class KeyValueStore(Store):
         """Delete a key if it exists."""
         self.put(key, None)
 
-    def put(self, key: Key[T], value: T) -> None:
+    def put[T](self, key: Key[T], value: T) -> None:
         """Set a key, or delete it if the value is None. Raise `TypeError` for another type."""
         self._invalidate_if_stale()
         name = key.name

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import field
-from typing import Any, TypeVar
+from typing import Any
 
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import load_stored_item
@@ -37,8 +37,6 @@ from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import record
 from soma_protocol.words import expand_for_index
 
-K = TypeVar("K")
-V = TypeVar("V")
 MAX_NODES = 1_000_000
 _OPINION_KINDS = (Dispute.kind, Endorsement.kind, Retraction.kind)
 _NODE_COLUMNS = (
@@ -526,7 +524,7 @@ def _remove_from_index(db: Database, row_id: int, data: bytes) -> None:
         )
 
 
-def _group_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
+def _group_pairs[K, V](pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
     """Return the values by their keys, in order. Any other key has an empty list."""
     groups: dict[K, list[V]] = defaultdict(list)
     for key, value in pairs:

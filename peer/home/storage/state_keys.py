@@ -9,13 +9,10 @@ A few SQL statements, such as those of the fast hook, name a key directly.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Generic, TypeVar
-
-T = TypeVar("T")
-KeyT = TypeVar("KeyT", bound="Key[Any]")
+from typing import Any, ClassVar
 
 
-class Key(Generic[T]):
+class Key[T]:
     """The name of a stored value, which is read as `T`."""
 
     stored_type: ClassVar[type]
@@ -44,7 +41,7 @@ class BytesKey(Key[bytes | None]):
     stored_type = bytes
 
 
-class KeyFamily(Generic[KeyT]):
+class KeyFamily[KeyT: Key[Any]]:
     """Keys of one type, such as one for each peer. `family[suffix]` is stored as `NAME:SUFFIX`."""
 
     def __init__(self, key_type: type[KeyT], name: str) -> None:

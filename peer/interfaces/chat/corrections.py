@@ -193,7 +193,7 @@ def _is_assignment(chat: Chat, event: Event, reference: Reference) -> bool:
         return False
     try:
         fields = approvals.find_by_id(chat, reference.approval_id).fields
-    except (NotFoundError, UsageError):  # Its fields are unknown.
+    except NotFoundError, UsageError:  # Its fields are unknown.
         return True
     return bool(fields) and (match[1] in fields or "=" in event.text[: match.start(2)])
 

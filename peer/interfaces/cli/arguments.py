@@ -11,7 +11,7 @@ import os
 import re
 import sys
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -26,7 +26,6 @@ from peer.platform.terminal import END_OF_INPUT_KEYS, is_terminal
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 
-C = TypeVar("C", bound=Callable[..., Any])
 Decorated = Any  # Click's decorators return the object that they decorate.
 
 
@@ -57,7 +56,7 @@ def text_options(command: Decorated) -> Decorated:
     )
 
 
-def reason_option(help: str) -> Callable[[C], C]:
+def reason_option[C: Callable[..., Any]](help: str) -> Callable[[C], C]:
     """Return a decorator that adds `--reason` with this help, and `--file`, as `reason`."""
     option = click.option(
         "--reason", metavar="TEXT", default="", callback=_resolve_reason, help=help
@@ -69,7 +68,7 @@ def _resolve_reason(ctx: click.Context, param: click.Parameter, value: str) -> s
     return resolve_text(ctx, param, value or None) or ""
 
 
-def file_option(label: str) -> Callable[[C], C]:
+def file_option[C: Callable[..., Any]](label: str) -> Callable[[C], C]:
     """Return a decorator that adds `--file` and saves its value in the click context."""
     help = f"Read the {label} from a file; - is stdin"
     return context_option(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from peer.bus.mail.hooks import MailHooks
 from peer.engines.environment import refresh_connection
@@ -23,8 +23,6 @@ from soma_protocol.errors import SomaError
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
     from peer.interfaces.api.peer import Peer
-
-PeerT = TypeVar("PeerT", bound="PeerHandle")
 
 
 class Invocation(Locator):
@@ -85,7 +83,7 @@ class Invocation(Locator):
             PeerHandle(*self.identity(), exit_on_hang=True, defer_key=defer_key)
         )
 
-    def _bind_caller(self, peer: PeerT) -> PeerT:
+    def _bind_caller[PeerT: PeerHandle](self, peer: PeerT) -> PeerT:
         """Tell an opened peer on whose behalf this command runs, and return the peer."""
         directory = None
         with suppress(OSError):  # The working directory may have been deleted.

@@ -14,7 +14,7 @@ import os
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from inspect import cleandoc
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -33,8 +33,6 @@ if TYPE_CHECKING:
     from peer.interfaces.cli.invocation import Invocation
 
 
-C = TypeVar("C", bound=Callable[..., Any])
-R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
 # For these commands, `--as NAME` never means an agent.
 _NAMING_COMMANDS = ("init", "join", "network create", "setup")
@@ -165,7 +163,7 @@ class PeerCommand(click.Command):
         self.callback = partial(_run_command, self._function)
 
 
-def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
+def _run_command[R](function: Callable[..., R], /, **arguments: object) -> R:
     try:
         _detect_agent_shell()
         _check_framework_shell()
@@ -197,7 +195,9 @@ def _should_advance_joins() -> bool:
     )
 
 
-def context_option(name: str, key: str, **attributes: Any) -> Callable[[C], C]:
+def context_option[C: Callable[..., Any]](
+    name: str, key: str, **attributes: Any
+) -> Callable[[C], C]:
     """Return a decorator like `click.option` that stores the value in the context's `meta[key]`."""
 
     def store(ctx: click.Context, option: click.Parameter, value: object) -> None:

@@ -6,7 +6,6 @@ import shutil
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar
 
 from peer.home.clock import SystemClock, sleep_ms
 from peer.interfaces.demo.machine import TIMEOUT_S, Machine
@@ -26,7 +25,6 @@ _GUEST = "guest@example.com"
 _SECRET = "made-up-for-the-demo"
 _POLL_INTERVAL_MS = 1_000
 _QUOTED_LINES = r" *\| .*"
-_T = TypeVar("_T")
 
 
 class Demo:
@@ -257,7 +255,7 @@ def _list_outcomes(machine: Machine) -> list[str]:
     return [turn["outcome"] for turn in machine.query("agent", "log", "host")]
 
 
-def _wait_for(find: Callable[[], _T], subject: str) -> _T:
+def _wait_for[T](find: Callable[[], T], subject: str) -> T:
     """Return the first true result of `find`, or raise `SomaError` after `TIMEOUT_S`."""
     clock = SystemClock()
     deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000

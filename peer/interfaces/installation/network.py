@@ -79,7 +79,7 @@ def is_local_share(home: str, share: str) -> bool:
 
 def get_login_name() -> str:
     """Return the operating system's user name as a valid peer name, or raise `UsageError`."""
-    with suppress(OSError, KeyError):  # Python before 3.13 raises KeyError.
+    with suppress(OSError):
         if name := _slugify_label(getpass.getuser()):
             return name
     raise UsageError("cannot determine your user name; specify one with --as NAME")
@@ -253,7 +253,7 @@ def _enter_network(
         paths.write_private(journal, json.dumps(fields).encode())
         try:
             create_network_with_mailbox(home, share, cluster, name, secret, clock, entropy)
-        except (UsageError, ShareError):
+        except UsageError, ShareError:
             if not paths.list_identities(home, "stewards"):  # The location was refused.
                 delete_tree(journal)
             raise

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.home.version import VERSION
@@ -19,8 +19,6 @@ from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
-
-T = TypeVar("T")
 
 
 @record
@@ -58,7 +56,7 @@ class Toolbox:
         """The configuration of a turn's agent, whose grants decide which tools it is offered."""
         return load_agent_config(self.runner.get_peer().local.home)
 
-    def __getitem__(self, shared_type: type[T]) -> T:
+    def __getitem__[T](self, shared_type: type[T]) -> T:
         """Return this server's instance of a class, by which several tools share their state."""
         if shared_type not in self._shared:
             self._shared[shared_type] = shared_type()

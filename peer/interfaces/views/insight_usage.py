@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from contextlib import closing
-from typing import TypeVar
 
 from peer.agents.requests.records import TeamRecords
 from peer.home.local_peer import LocalPeer
@@ -17,8 +16,6 @@ from peer.knowledge.insights.models import KnowledgeItem, describe_items
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
-
-_T = TypeVar("_T")
 
 
 def describe_usage(peer: LocalPeer, ids: Collection[str]) -> dict[str, InsightUsage]:
@@ -54,7 +51,7 @@ def list_shown_insights(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
     return describe_items(beliefs, (nodes[id] for id in ids if id in nodes))
 
 
-def _read_agents(peer: LocalPeer, query: Callable[[ShowingStore], _T]) -> dict[str, _T]:
+def _read_agents[T](peer: LocalPeer, query: Callable[[ShowingStore], T]) -> dict[str, T]:
     """Return a query's result for each of the user's agents whose records are readable here."""
     with closing(TeamRecords(peer)) as records:
         results = {

@@ -73,7 +73,7 @@ def read_shared_file(peer: LocalPeer, name: str) -> dict[str, Any] | list[str] |
                     f"see `peer agent show {agent}` on a machine of its owner",
                 )
         data = peer.share.read(path, _MAX_FILE_BYTES)
-    except (MissingError, SpecialFileError):
+    except MissingError, SpecialFileError:
         raise NotFoundError(f"the shared folder has no file {path}", _LIST_FILES) from None
     except UnknownKeyError:
         raise SomaError(

@@ -41,7 +41,7 @@ def find_local_steward(peer: Peer) -> LocalSteward | None:
     """Return the steward whose own peer this is, or None if this home has no key for it."""
     try:
         folder, identity = _make_locator(peer).steward()
-    except (NotFoundError, UsageError):
+    except NotFoundError, UsageError:
         return None
     if (identity.address, identity.network) != (peer.address, peer.identity.network):
         return None

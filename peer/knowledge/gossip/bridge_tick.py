@@ -50,7 +50,7 @@ def complete_bridge_tick(
             with open_linked_identity(peer, cluster) as remote:
                 if remote is not None and peer.should_continue():
                     _sync_or_request_tick(remote, peer, report, tick_linked)
-        except (HumanNeededError, ShareUnavailableError):
+        except HumanNeededError, ShareUnavailableError:
             continue  # That identity's own tick reports a pause, and `peer network show` an outage.
         except SomaError as error:
             report.problems.append(f"cannot sync the link to {cluster}: {error}")

@@ -266,7 +266,7 @@ def _advance_link(host: LocalPeer, peer: LocalPeer) -> bool:
             return False
     except JoinRefusedError as error:
         return error.reason not in _FINAL_REFUSALS
-    except (ShareError, HumanNeededError):
+    except ShareError, HumanNeededError:
         return True  # `peer network show` shows an outage, and the identity's tick a pause.
     roster = get_authorization(peer).roster
     root = roster and find_partner_bridge(peer) and roster.get_linked_root(peer.identity.partner)

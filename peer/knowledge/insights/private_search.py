@@ -7,7 +7,7 @@ query words that each hit contains.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from peer.home.extension_points import list_hooks
 from peer.home.text import Row, format_timestamp
@@ -25,9 +25,6 @@ _LEADING_CHARS = 200  # Shown before the first match in a long text.
 class _Hit(Protocol):
     @property
     def words(self) -> tuple[str, ...]: ...
-
-
-HitT = TypeVar("HitT", bound=_Hit)
 
 
 @record(kw_only=True)
@@ -108,7 +105,7 @@ def _make_excerpt(text: str, words: Sequence[str]) -> str:
     return f"{'… ' if start else ''}{text[start:end]}{' …' if end < len(text) else ''}"
 
 
-def merge_memories(shared: Sequence[HitT], memories: Sequence[HitT]) -> list[HitT]:
+def merge_memories[HitT: _Hit](shared: Sequence[HitT], memories: Sequence[HitT]) -> list[HitT]:
     """Merge an agent's own past into the shared hits, keeping the order of each.
 
     A few memories precede each shared hit, as long as one of them has more of the query's words.
@@ -124,7 +121,9 @@ def merge_memories(shared: Sequence[HitT], memories: Sequence[HitT]) -> list[Hit
     return merged + waiting
 
 
-def merge_hits(shared: Sequence[HitT], private: Sequence[HitT], word_count: int) -> list[HitT]:
+def merge_hits[HitT: _Hit](
+    shared: Sequence[HitT], private: Sequence[HitT], word_count: int
+) -> list[HitT]:
     """Merge two rankings, keeping the order of each.
 
     A record precedes a shared hit if it has at least as many of the query's words, and at least

@@ -108,7 +108,7 @@ def _read_unverified_key(data: bytes) -> object:
     """Return the key that a card claims, without verifying it, or None if it is malformed."""
     try:
         return canonical.decode(data)["signed"]["key"]
-    except (RuleError, KeyError, TypeError):
+    except RuleError, KeyError, TypeError:
         return None
 
 

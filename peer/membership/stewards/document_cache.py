@@ -139,7 +139,7 @@ def _read_unverified_metadata(data: bytes, key: bytes) -> CachedFile | None:
         digest = value["head"]["signed"]["hash"]
         type_ = signed["type"]
         version = signed.get("version")
-    except (RuleError, KeyError, TypeError, AttributeError):
+    except RuleError, KeyError, TypeError, AttributeError:
         return None
     if not isinstance(type_, str) or type_ not in BODY_TYPES:
         return None

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 from itertools import chain
-from typing import TypeVar
 
 from peer.home.clock import Clock, Entropy
 from peer.home.shared_folder import call_with_timeout, open_share
@@ -60,7 +59,6 @@ from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.interface import Share
 
-T = TypeVar("T")
 # Only a thief jumps to such a version, to keep others from signing a later one.
 MAX_VERSION = 2**32
 _MAX_CONFLICT_RETRIES = 8
@@ -292,7 +290,7 @@ class SigningSession:
                 if not steward_documents.is_published(self.share, document):
                     steward_documents.publish_document(self.share, document)
 
-    def retry_on_conflict(self, attempt: Callable[[], tuple[T, bool]]) -> tuple[T, bool]:
+    def retry_on_conflict[T](self, attempt: Callable[[], tuple[T, bool]]) -> tuple[T, bool]:
         """Run a signing step, repeating it if another machine signed the same version concurrently.
 
         Of two such documents the lower hash wins, so the next version has to combine both changes.
@@ -511,7 +509,7 @@ class SigningSession:
         """Write a document, so that in an emergency one blocked path does not hold up the rest."""
         try:
             steward_documents.publish_document(self.share, document)
-        except (OversizedError, ShareDeniedError, SpecialFileError):
+        except OversizedError, ShareDeniedError, SpecialFileError:
             if not self.allow_offline:
                 raise
             self.is_offline = True

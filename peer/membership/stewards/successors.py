@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.home.shared_folder import call_with_timeout
 from peer.membership.stewards.catalog import DocumentCatalog
@@ -40,7 +40,6 @@ from soma_protocol.governance.verify import StewardDocument, sign_document, veri
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 
-B = TypeVar("B", bound=StewardBody)
 _RESET_REMEDY = "leave out the thief's entries with --drop NAME or --charter [SCOPE=]N"
 
 
@@ -78,7 +77,7 @@ def find_newest(clusters: Clusters, type_: str) -> dict[str, StewardDocument]:
     return {document.scope: document for document in documents}
 
 
-def draft_successor(body: B, replaced: StewardDocument, now_ms: int) -> B:
+def draft_successor[B: StewardBody](body: B, replaced: StewardDocument, now_ms: int) -> B:
     """Return a body as the next version of a document, or as a later copy if it has no versions."""
     if not isinstance(body, Charter | Roster | Delegation):
         return replace(body, at=max(now_ms, body.at + 1))  # The digest must differ.

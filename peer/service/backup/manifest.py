@@ -9,11 +9,9 @@ omissions.json   A sentence for each kind of thing that was left out. It comes l
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 
 from peer.service.backup.envelope import DamagedBackupError
-
-T = TypeVar("T")
 
 MANIFEST = "manifest.json"
 HOME = "home"
@@ -70,7 +68,7 @@ def parse_omissions(data: bytes) -> list[str]:
     return _validate(list[str], data)
 
 
-def _validate(kind: type[T], data: bytes) -> T:
+def _validate[T](kind: type[T], data: bytes) -> T:
     from pydantic import TypeAdapter  # Writing a backup has no memory to spare for it.
 
     try:

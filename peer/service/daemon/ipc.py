@@ -47,7 +47,7 @@ class SupervisorPipe:
             with self._lock:
                 self._out.write(line)
                 self._out.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.stop()
 
     def stop(self) -> None:

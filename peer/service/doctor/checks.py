@@ -435,5 +435,5 @@ def _query_sync_always(host: str, port: int) -> bool | None:
         with closing(HTTPConnection(host, port + MONITOR_PORT_OFFSET, timeout=3)) as http:
             http.request("GET", "/jsz")
             return bool(json.loads(http.getresponse().read(1 << 20))["config"].get("sync_always"))
-    except (OSError, HTTPException, OverflowError, ValueError, LookupError, TypeError):
+    except OSError, HTTPException, OverflowError, ValueError, LookupError, TypeError:
         return None

@@ -100,7 +100,7 @@ def keep_rights(
         try:
             edited = _edit_text(text, _add_keys(_parse_text(text), old, new))
             agent.home.state.put(state_keys.AGENT_DEFINITION, edited)
-        except (KeyError, TomlError, UsageError):
+        except KeyError, TomlError, UsageError:
             changes.append(_NOT_IN_FILE)
     return [*dict.fromkeys(changes)]
 

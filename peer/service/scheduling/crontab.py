@@ -26,7 +26,7 @@ def is_cron_running() -> bool:
         try:
             with open(path, "rb") as file:
                 pid = int(file.read())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return True
         # A system that hides other users' processes also hides the first one.
         if is_process_running(pid) or not is_process_running(1):

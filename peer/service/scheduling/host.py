@@ -88,7 +88,7 @@ class Host:
         try:
             with open(path, encoding=encoding, newline="") as file:
                 return file.read()
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return None
 
     def require_tool(self, argv: Sequence[str], stdin: str | None = None) -> None:

@@ -70,7 +70,7 @@ class Launchd(Scheduler):
         text = self.host.read_file(self._get_path(label)) or ""
         try:
             return tuple(plistlib.loads(text.encode())["ProgramArguments"])
-        except (ExpatError, ValueError, LookupError, TypeError):
+        except ExpatError, ValueError, LookupError, TypeError:
             return ()
 
 

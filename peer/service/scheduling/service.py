@@ -156,7 +156,7 @@ def _read_status_file(home: str) -> tuple[int, dict[str, tuple[ServiceState, str
     try:
         with open(os.path.join(home, STATUS_FILE), "rb") as file:
             pid, peers = json.load(file)
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return 0, {}
     return pid, peers
 

@@ -85,7 +85,7 @@ class TaskScheduler(Scheduler):
         text = text or self.host.run_tool(["schtasks", "/Query", "/TN", label, "/XML"]).stdout
         try:
             task = ElementTree.fromstring(text)
-        except (ElementTree.ParseError, ValueError):
+        except ElementTree.ParseError, ValueError:
             return ()
         words = re.findall(r'"[^"]*"|\S+', task.findtext(".//{*}Arguments", ""))
         return (task.findtext(".//{*}Command", ""), *(word.strip('"') for word in words))

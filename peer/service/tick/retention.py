@@ -352,5 +352,5 @@ def _withdraw_page(peer: LocalPeer, page: PageRef) -> None:
     outbox.remove_page(peer.share, recipient, name)
     try:
         inbox.remove_page(peer.share, recipient, name)
-    except (MissingError, ShareDeniedError, SpecialFileError, OversizedError):
+    except MissingError, ShareDeniedError, SpecialFileError, OversizedError:
         return

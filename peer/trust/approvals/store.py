@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Literal
+from typing import Any, Literal
 
 from peer.home.storage.database import Store
 from peer.home.text import JsonModel, Row
@@ -104,6 +104,12 @@ class Approval(JsonModel):
     needs_terminal: bool = False
 
 
+def _decode_row(*row: Any) -> Approval:
+    *values, is_lasting, details = row
+    values += [json.loads(details), bool(is_lasting)]
+    return Approval(*values)
+
+
 class ApprovalStore(Store):
     """The table `approval`. Lists begin with the oldest row, and writes require a transaction."""
 
@@ -151,9 +157,7 @@ class ApprovalStore(Store):
         rows = read(
             f"SELECT {_COLUMNS} FROM approval WHERE {condition} ORDER BY at, rowid", *values
         )
-        return [
-            Approval(*[*row[:-2], json.loads(row[-1])], is_lasting=bool(row[-2])) for row in rows
-        ]
+        return [_decode_row(*row) for row in rows]
 
 
 def _match(values: dict[str, str]) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from peer.home.effective_documents import (
     load_admissions,
@@ -31,7 +30,6 @@ from soma_protocol.governance.verify_tickets import (
 from soma_protocol.signing import compute_fingerprint, format_fingerprint
 from soma_registry import layout, ticket_files
 
-T = TypeVar("T")
 _MAX_LEASE_LISTS_READ = 8  # Per pool and call. Each tick takes another sample.
 _AUDITED_ADMISSIONS = 2  # Each tick checks the content of another sample.
 
@@ -64,7 +62,7 @@ def sync_admissions(peer: LocalPeer) -> None:
                 ticket_files.publish_file(peer.share, path, stored[path])
 
 
-def _read_ticket_file(
+def _read_ticket_file[T](
     peer: LocalPeer, path: str, verify: Callable[[bytes, Roster], T], roster: Roster
 ) -> tuple[T, bytes] | None:
     """Return a verified request or admission and its bytes, or None. Invalid ones are quarantined.

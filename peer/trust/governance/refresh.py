@@ -453,7 +453,7 @@ def _restore_missing_documents(peer: LocalPeer, present: set[str]) -> None:
                 continue
             if stored.hash not in orphaned:
                 steward_documents.overwrite_file(peer.share, path, stored.data)
-        except (ShareDeniedError, MissingError, SpecialFileError, OversizedError):
+        except ShareDeniedError, MissingError, SpecialFileError, OversizedError:
             continue  # Another peer may be able to write it; otherwise a human has to.
     for stored in list_supporting_documents(peer):
         path = layout.document_path(stored.type, stored.number, stored.hash)
@@ -466,7 +466,7 @@ def _reconcile_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument) -
     """Return whether a document's shared copy is intact, adopting better signatures from it."""
     try:
         data = steward_documents.fetch_document(peer.share, path)
-    except (MissingError, SpecialFileError, OversizedError):
+    except MissingError, SpecialFileError, OversizedError:
         return False
     return data == stored.data or _adopt_shared_copy(peer, path, stored, data)
 

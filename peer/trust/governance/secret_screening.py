@@ -14,7 +14,7 @@ that is already public, and tasks are screened when they are submitted.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from peer.home.agent_access import is_closed_in_any_home
 from peer.home.caller import Caller, get_agent_name
@@ -24,8 +24,6 @@ from peer.home.secrets import SecretDetector
 from soma_protocol.errors import HumanNeededError, SecretError
 from soma_protocol.messages import Body, Insight, TaskNotifier
 from soma_protocol.records import replace
-
-BodyT = TypeVar("BodyT", bound=Body)
 
 _TEXT_FIELDS = ("text", "quote", "reason", "remedy", "value", "repository")
 _LIST_FIELDS = ("evidence", "lines", "topics", "goals")
@@ -97,7 +95,7 @@ def refuse_closed_path(path: str, peer: LocalPeer | None = None) -> None:
         )
 
 
-def screen_body(
+def screen_body[BodyT: Body](
     peer: LocalPeer,
     body: BodyT,
     *,
@@ -111,7 +109,7 @@ def screen_body(
     )[0]
 
 
-def screen_bodies(
+def screen_bodies[BodyT: Body](
     peer: LocalPeer,
     bodies: Sequence[BodyT],
     *,
@@ -157,7 +155,7 @@ def _join_texts(body: Body) -> str:
     return "\n".join(texts)
 
 
-def _mask_body(body: BodyT, mask: Callable[[str], str]) -> BodyT:
+def _mask_body[BodyT: Body](body: BodyT, mask: Callable[[str], str]) -> BodyT:
     """Return an automatic item's body with `mask` applied to its texts.
 
     List entries with a secret are left out, because a mask is not a valid topic.

@@ -87,7 +87,7 @@ def parse_code(text: str) -> TicketCode:
             int.from_bytes(payload[-_EXPIRY_BYTES:], "big") * MINUTE_MS,
             canonical.decode_base64(match[3] or "").decode(),
         )
-    except (RuleError, UnicodeDecodeError):
+    except RuleError, UnicodeDecodeError:
         code = None
     if code is None or not str(code).endswith(match[0]):
         raise UsageError("the invitation code has a typing error", _COPY_AGAIN)

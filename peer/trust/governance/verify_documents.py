@@ -134,7 +134,7 @@ def has_same_signed_content(first: bytes, second: bytes) -> bool:
     """Return whether two document files have the same content, ignoring their signatures."""
     try:
         signed = [canonical.decode(data)["signed"] for data in (first, second)]
-    except (RuleError, KeyError, TypeError):
+    except RuleError, KeyError, TypeError:
         return False
     return bool(signed[0] == signed[1])
 

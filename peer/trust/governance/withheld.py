@@ -66,7 +66,7 @@ def find_unknown_heads(peer: LocalPeer, heads: Sequence[dict[str, Any]]) -> list
             if digest in known_digests or digest in unknown:
                 continue
             head = _verify_head(peer, value)
-        except (RuleError, KeyError, TypeError):
+        except RuleError, KeyError, TypeError:
             continue  # A head without a valid steward signature proves nothing.
         if not is_superseded(peer, head):
             unknown[head.hash] = VerifiedHead(head, canonical.encode(value))

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from soma_protocol.governance.documents import (
     DECISION,
@@ -47,8 +47,6 @@ from soma_protocol.governance.trust import (
     intern_trust,
 )
 from soma_protocol.records import record, replace
-
-T = TypeVar("T")
 
 # These types determine the validity of the others, so they are read first, in this order.
 TRUST_DOCUMENT_TYPES: Final = (ROOT, DELEGATION, REVOCATION)
@@ -279,7 +277,7 @@ def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[s
     return find_active_halts(valid_orders)
 
 
-def _load_body_as(document: DocumentSummary, body_type: type[T]) -> T:
+def _load_body_as[T](document: DocumentSummary, body_type: type[T]) -> T:
     body = document.load_body()
     assert isinstance(body, body_type)
     return body

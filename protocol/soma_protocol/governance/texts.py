@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from soma_protocol import canonical, wire
 from soma_protocol.encrypted_fields import (
@@ -43,7 +43,6 @@ from soma_protocol.records import replace
 from soma_protocol.signing import convert_to_x25519, hkdf_sha256
 
 TextBody = Charter | Order | Decision | Revocation
-T = TypeVar("T", bound=TextBody)
 KeyFinder = Callable[[bytes], FileKey | None]
 WRAPPED_KEY_BYTES: Final = encrypted_size(32)
 _DOCUMENT_KEY_INFO = b"soma/document-key/1"
@@ -71,7 +70,7 @@ def dump_texts(body: TextBody) -> dict[str, Any]:
     return {name: fields[name] for name in _get_empty_texts(body) if fields.get(name)}
 
 
-def remove_texts(body: T) -> T:
+def remove_texts[T: TextBody](body: T) -> T:
     """Return a body without its readable free text."""
     return replace(body, **_get_empty_texts(body))
 
@@ -81,7 +80,7 @@ def _build_context(body: TextBody, field: str) -> bytes:
     return build_context(body.network, body.scope, f"{body.type}#{field}")
 
 
-def encrypt_texts(body: T, cluster_key: FileKey, stewards: Iterable[str] = ()) -> T:
+def encrypt_texts[T: TextBody](body: T, cluster_key: FileKey, stewards: Iterable[str] = ()) -> T:
     """Move a body's free text into `encrypted` (TEXT-1).
 
     Args:
@@ -145,7 +144,7 @@ def open_steward_box(body: TextBody, own_keys: Mapping[str, DecryptionKey]) -> F
     return None
 
 
-def decrypt_texts(body: T, document_key: FileKey) -> T:
+def decrypt_texts[T: TextBody](body: T, document_key: FileKey) -> T:
     """Return a verified body with its texts, or unchanged if they are invalid (TEXT-2)."""
     assert body.encrypted is not None
     try:

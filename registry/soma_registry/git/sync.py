@@ -16,7 +16,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from soma_protocol import DAY_MS
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS
@@ -32,7 +32,6 @@ from soma_registry.git.remote import (
     Remote,
 )
 
-T = TypeVar("T")
 Edit = Callable[[Tree], object]
 
 # Outside a snapshot, reads reuse a fetch for a period that grows while nothing changes. This is the
@@ -138,7 +137,7 @@ class TreeSync:
             return False
         return True
 
-    def read(self, operation: Callable[[Tree], T]) -> T:
+    def read[T](self, operation: Callable[[Tree], T]) -> T:
         """Run an operation on the tree, after fetching it if it is too old."""
         with self._lock:
             try:
@@ -276,7 +275,7 @@ class TreeSync:
                 if must_truncate or not (truncate or unused):
                     raise
                 may_delete = False  # The host may forbid only force pushes and deletions.
-            except (LoginError, RateLimitError):
+            except LoginError, RateLimitError:
                 raise
             except GitError:
                 # Writers collide for as long as a push takes, so the backoff is a multiple of that.

@@ -705,7 +705,7 @@ def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed
                     confirmed[name].add(f"{author}: {number}")
             else:
                 network.tick_on_current_share(author)
-        except (ShareError, Killed):
+        except ShareError, Killed:
             network.restart(author)
         finally:
             network.peers[author].raw_share = network.memory

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import pytest
 
 from peer.coding.forge.clients.errors import (
@@ -19,13 +17,11 @@ from peer.coding.forge.clients.github.client import build_api_urls
 from peer.coding.forge.clients.records import ForgeLocation
 from tests.support.servers.json_server import Json, Response, serve_json
 
-E = TypeVar("E", bound=ForgeError)
-
 TOKEN = "test-token-0123456789"
 EXHAUSTED = {"x-ratelimit-remaining": "0", "x-ratelimit-reset": "900"}
 
 
-def catch_failure(response: Response, expected: type[E]) -> E:
+def catch_failure[E: ForgeError](response: Response, expected: type[E]) -> E:
     with serve_json(lambda request: response) as (url, requests), pytest.raises(expected) as caught:
         GitHubForge(ForgeLocation("github", url, "owner", "name"), TOKEN).list_checks("a" * 40)
     assert len(requests) == 1

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psutil
 import pytest
@@ -21,7 +21,6 @@ from tests.support.processes import end_processes, find_processes
 from tests.support.repositories import run_git
 
 Json = dict[str, Any]
-T = TypeVar("T")
 HANG_TIMEOUT_S = 300
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
 # It records how it was started, then reports success as Claude Code does.
@@ -57,7 +56,7 @@ def skip_probe(account: PeerCli) -> None:
                 probe.find_sandbox_problem(peer)
 
 
-def wait_for_workers(
+def wait_for_workers[T](
     account: PeerCli, read: Callable[[], T], satisfies: Callable[[T], object] = bool
 ) -> T:
     """Wait for a condition, but read it only when the workers have ended or run for a while.

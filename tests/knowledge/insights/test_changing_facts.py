@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TypeVar
 
 import pytest
 
@@ -23,7 +22,6 @@ from tests.support.agents.linked_team import FACT, QUESTION, LinkedTeam
 from tests.support.links import run_all_rounds
 
 pytestmark = pytest.mark.costly
-T = TypeVar("T")
 DAY_S = 86_400
 NEW_FACT = FACT.replace("4", "9")
 
@@ -33,7 +31,7 @@ def team() -> LinkedTeam:
     return LinkedTeam("pia")
 
 
-def act(team: LinkedTeam, name: str, action: Callable[[Turn], T]) -> T:
+def act[T](team: LinkedTeam, name: str, action: Callable[[Turn], T]) -> T:
     """Return the result of an action in an agent's turn about `QUESTION`."""
     results: list[T] = []
     team.take_turn(name, QUESTION, lambda turn: results.append(action(turn)))

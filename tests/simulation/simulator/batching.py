@@ -12,14 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from soma_protocol.errors import MissingError, ShareError
 from soma_registry.interface import Entry, Rank, Share, read_sequentially
 from tests.simulation.simulator.drive import DriveView, Killed, copy_tree, peek_node
 from tests.support.editable_share import EditableShare
-
-T = TypeVar("T")
 
 
 class _Edit(NamedTuple):
@@ -136,7 +134,7 @@ class BatchingView:
         self._view.begin_call(op, path)
         return self._edited
 
-    def _edit(
+    def _edit[T](
         self, op: str, path: str, apply: Callable[[EditableShare], T], data: bytes = b""
     ) -> T:
         with nullcontext() if self._depth else self.batch():

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import orjson
 
@@ -34,7 +34,6 @@ from tests.simulation.simulator.machine import ObservedDatabase, VirtualClock, r
 from tests.simulation.simulator.parsing import HeartbeatLog, HeartbeatRecord
 from tests.simulation.simulator.rng import SeededRng
 
-T = TypeVar("T")
 StepAction = Callable[[str, str, str, bytes], None]
 PauseCause = Literal["halted", "needs-repair", "not-admitted"]
 NeighbourRow = tuple[str, str, int, str]  # (name, heartbeat epoch, heartbeat seq, state)
@@ -154,7 +153,7 @@ class Instance:
         self.view.step = self.pass_step
         self.attach_home(self.home)
 
-    def __getitem__(self, state_type: type[T]) -> T:
+    def __getitem__[T](self, state_type: type[T]) -> T:
         """Return the state of an extension's process, which is lost when the peer is killed."""
         if state_type not in self._process_states:
             self._process_states[state_type] = state_type()

@@ -148,7 +148,7 @@ def parse_document(data: bytes) -> SignedPayload | None:
         body = orjson.loads(data)["signed"]
         document_type = body["type"].encode()
         text = orjson.dumps(body, option=orjson.OPT_SORT_KEYS)
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return None
     message = b"DSSEv1 %d %b %d %b" % (len(document_type), document_type, len(text), text)
     return SignedPayload(document_type.decode(), sha256(message).hexdigest(), body)

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from peer.simulation import rng
-
-T = TypeVar("T")
 
 # Two bytes give 65,536 values; rejecting those from 65,000 up avoids modulo bias.
 _UNBIASED_LIMIT = 65_000
@@ -30,7 +27,7 @@ class SeededRng(rng.SeededRng):
             if number < _UNBIASED_LIMIT:
                 return number % 1_000 < permille
 
-    def choice(self, options: Sequence[T]) -> T:
+    def choice[T](self, options: Sequence[T]) -> T:
         """Return a random element of a sequence.
 
         Raises:
@@ -38,7 +35,7 @@ class SeededRng(rng.SeededRng):
         """
         return options[self.randrange(len(options))]
 
-    def sample(self, options: Sequence[T], count: int) -> list[T]:
+    def sample[T](self, options: Sequence[T], count: int) -> list[T]:
         """Return `count` random elements without replacement, in the order drawn.
 
         Raises:

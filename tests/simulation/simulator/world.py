@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from copy import deepcopy
 from functools import partial
 from hashlib import blake2b
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
@@ -44,7 +44,6 @@ from tests.simulation.simulator.steward import SimulatedSteward
 SEED_RANGE = 2**53
 ATTACHMENT_PERMILLE = 60
 MAX_ATTACHMENT_BYTES = 600
-T = TypeVar("T")
 
 
 class InvariantViolation(BaseException):
@@ -116,7 +115,7 @@ class World:
         )
         self.escrow = KeyEscrow(self.steward.signing, self.ledger, is_encrypted=encrypted)
 
-    def __getitem__(self, state_type: type[T]) -> T:
+    def __getitem__[T](self, state_type: type[T]) -> T:
         """Return an extension's state in this world, which is created on first access."""
         if state_type not in self._states:
             self._states[state_type] = state_type()

@@ -130,7 +130,7 @@ class _Worker:
             result = self.pipe.recv()
             assert isinstance(result, PlanResult)
             return result
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self.process.join()
             return PlanResult(plan, trace=f"the worker died with exit code {self.process.exitcode}")
 
@@ -153,5 +153,5 @@ def _serve_plans(pipe: Connection, run: Simulator) -> None:
     try:
         while True:
             pipe.send(run_plan(pipe.recv(), run))
-    except (EOFError, BrokenPipeError):
+    except EOFError, BrokenPipeError:
         return  # The parent has exited.

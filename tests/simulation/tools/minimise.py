@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from tests.simulation.simulator.faults import load_faults
 from tests.simulation.simulator.plan import Plan
@@ -22,7 +21,6 @@ from tests.simulation.simulator.results import RunResult, Violation
 
 MAX_RUNS = 400
 _MAX_PASSES = 4
-T = TypeVar("T")
 
 
 def minimise_plan(
@@ -55,7 +53,7 @@ def minimise_plan(
     return search.best
 
 
-def ddmin(items: Sequence[T], fails: Callable[[list[T]], bool]) -> list[T]:
+def ddmin[T](items: Sequence[T], fails: Callable[[list[T]], bool]) -> list[T]:
     """Return a failing subset of `items` from which no single item can be removed.
 
     `items` must be known to fail. The search is deterministic. Once `fails` only returns False, it

@@ -309,8 +309,8 @@ class DiscordServer(LocalServer):
         phone.acknowledged_count += 1
         summary: Json = {"id": number, "type": interaction["type"]}
         if fields["type"] == 4:
-            origin = summary | {"user": interaction["user"], "authorizing_integration_owners": {}}
-            await phone._show(fields["data"], {}, type=20, interaction_metadata=origin)
+            origin: Json = {"user": interaction["user"], "authorizing_integration_owners": {}}
+            await phone._show(fields["data"], {}, type=20, interaction_metadata=summary | origin)
         return _reply({"interaction": summary})
 
     async def _limit_rate(self, phone: Self, fields: Json, files: dict[str, bytes]) -> web.Response:

@@ -8,7 +8,7 @@ import threading
 import time
 from abc import abstractmethod
 from collections.abc import Coroutine
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from aiohttp import web
 
@@ -16,7 +16,6 @@ from soma_protocol.records import replace
 from tests.support.bots.phone import Phone
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
 
 class LocalServer(Phone):
@@ -77,7 +76,7 @@ class LocalServer(Phone):
     def has_listener(self) -> bool:
         """Whether a client is waiting for events."""
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
 
     async def _dispatch(self, request: web.Request) -> web.StreamResponse:

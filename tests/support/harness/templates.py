@@ -5,14 +5,11 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Hashable
 from functools import wraps
-from typing import ParamSpec
 
 from tests.support.network import Network
 
-P = ParamSpec("P")
 
-
-def reuse_network(build: Callable[P, Network]) -> Callable[P, Network]:
+def reuse_network[**P](build: Callable[P, Network]) -> Callable[P, Network]:
     """Decorate a function so that tests get a copy of the network that it first returned.
 
     The network must depend only on the hashable arguments and on `PATH`, not on a test's patches,

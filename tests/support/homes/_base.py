@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from peer.home.storage import Home
 
@@ -16,9 +16,8 @@ class HasHome(Protocol):
     def home(self) -> Home: ...
 
 
-HomeOwner: TypeAlias = HasHome | Home
-ReadableHome: TypeAlias = HomeOwner | sqlite3.Connection
-Row = TypeVar("Row")
+type HomeOwner = HasHome | Home
+type ReadableHome = HomeOwner | sqlite3.Connection
 
 
 def _get_home(owner: HomeOwner) -> Home:
@@ -31,7 +30,7 @@ def _read_rows(owner: ReadableHome, sql: str, *values: object) -> list[Any]:
     return _get_home(owner).db.read(sql, *values)
 
 
-def _read_records(
+def _read_records[Row](
     owner: ReadableHome, record_type: Callable[..., Row], table: str, clause: str = ""
 ) -> list[Row]:
     columns = ", ".join(getattr(record_type, "__match_args__"))  # noqa: B009

@@ -36,6 +36,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
 from tests.support.servers.ports import reserve_port
 
+_KEY_CERT_SIGN = 5  # Its bit in a key usage (RFC 5280, 4.2.1.3).
 HOST = "127.0.0.1"
 # Before a large push, git checks its login with a request that has only this flush packet.
 LOGIN_PROBE = b"0000"
@@ -298,7 +299,7 @@ def write_certificates(directory: Path) -> tuple[Path, Path]:
     ca = x509.CertificateBuilder(ca_name, ca_name, ca_key.public_key(), 1, since, until)
     ca = ca.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     # Python's strict verification requires a key usage and the key identifiers of RFC 5280.
-    usage = x509.KeyUsage(*[False] * 5, True, *[False] * 3)  # Only `key_cert_sign`.
+    usage = x509.KeyUsage(*(bit == _KEY_CERT_SIGN for bit in range(9)))
     key_id = x509.SubjectKeyIdentifier.from_public_key(ca_key.public_key())
     ca = ca.add_extension(usage, critical=True).add_extension(key_id, critical=False)
     server = x509.CertificateBuilder(ca_name, server_name, server_key.public_key(), 2, since, until)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -39,8 +39,6 @@ from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.repositories import run_git
 from tests.support.tasks import submit
-
-Case = TypeVar("Case")
 
 
 def accept_done_tasks(peer: LocalPeer) -> None:
@@ -74,7 +72,7 @@ class RepositoryPeer:
     def _open_peer(self) -> LocalPeer:
         return open_peer(*select_identity(str(self.cli.home), "peers", "core", None))
 
-    def try_each(self, cases: Iterable[Case]) -> Iterator[Case]:
+    def try_each[Case](self, cases: Iterable[Case]) -> Iterator[Case]:
         """Yield each case with all of the test's files restored to their present state.
 
         This lets cases share a costly beginning. `peer` is opened again for each of them. The test

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.agents.connections.mail.store import StoredMail
 from peer.agents.connections.mail.threads import OWN_STATES
@@ -24,7 +24,6 @@ from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 
-T = TypeVar("T")
 MAX_MAIL_BYTES = 40 << 20  # Common providers accept 25 MB of files, which grow by a third.
 IDENTIFYING_BYTES = 256 << 10
 _ID_BYTES = 10
@@ -39,7 +38,7 @@ class FetchedMail(NamedTuple):
     is_too_large: bool
 
 
-def use_login(agent: LocalPeer, connection: Connection, action: Callable[[MailLogin], T]) -> T:
+def use_login[T](agent: LocalPeer, connection: Connection, action: Callable[[MailLogin], T]) -> T:
     """Return the result of an action that logs in. A rejected token is refreshed once.
 
     Raises:

@@ -55,7 +55,7 @@ class MailWatch:
                             self._follow_folder(agent, connection)
                     except LoginRejectedError:
                         delay_s = _MAX_RETRY_S
-                    except (SomaError, OSError):  # Servers end sessions often, and restart quickly.
+                    except SomaError, OSError:  # Servers end sessions often, and restart quickly.
                         delay_s, self._retry_s = self._retry_s, min(2 * self._retry_s, _MAX_RETRY_S)
                     self._stopped.wait(delay_s)
 

@@ -67,7 +67,7 @@ def _is_repeated(structured: object, texts: Sequence[str]) -> bool:
         return False
     value = structured["result"]
     items = value if isinstance(value, list) and len(value) == len(texts) else [value]
-    return all(map(_is_written_as, items, texts))
+    return all(map(_is_written_as, items, texts, strict=False))
 
 
 def _is_written_as(value: object, text: str) -> bool:

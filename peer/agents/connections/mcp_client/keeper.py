@@ -190,7 +190,7 @@ class KeptTransport:
             return self._unkept.send(call, idempotency_key)
         try:
             fields, files = self._request("call", call.method, data)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             raise NoReplyError("the connection to the server was lost during the call") from None
         files = [ReplyFile(name, b64decode(content)) for name, content in files]
         return Reply(*fields)._replace(files=files)
@@ -209,7 +209,7 @@ class KeptTransport:
         try:
             _send(self._channel, request)
             reply = _receive(self._channel, _REPLY_TIMEOUT_S)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             self._channel.close()
             self._channel = None
             raise

@@ -145,7 +145,7 @@ def _parse_message(line: str) -> SessionMessage | None:
         ):  # The SDK refuses the half of an emoji that a cut text ends with.
             line = exact_json.dumps(exact_json.loads(line)).encode(errors="replace").decode()
         return SessionMessage(types.jsonrpc_message_adapter.validate_json(line, by_name=False))
-    except (ValueError, RecursionError):  # Many programs also print a banner.
+    except ValueError, RecursionError:  # Many programs also print a banner.
         return None
 
 

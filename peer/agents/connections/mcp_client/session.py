@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractContextManager, AsyncExitStack, suppress
 from threading import Thread
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import anyio
 from mcp import Client, MCPError, types
@@ -41,7 +41,6 @@ _MAX_PAGES = 100
 # The SDK uses these codes for a reply that it could not read.
 _UNREADABLE_CODES = (types.PARSE_ERROR, types.INVALID_REQUEST)
 CallResult = types.CallToolResult | types.InputRequiredResult
-T = TypeVar("T")
 
 # The SDK would log URLs and invalid output, which may hold secrets.
 for _name in ("mcp", "client", "httpx2", "httpcore2"):
@@ -87,14 +86,14 @@ class Session:
         """Return whether the session has opened, and the server still knows it."""
         try:
             return self._submit(self._ping(), PING_TIMEOUT_S)
-        except (NotSentError, CancelledError, TimeoutError):
+        except NotSentError, CancelledError, TimeoutError:
             return False
 
     def call_tool(self, name: str, data: str) -> Reply:
         """Make a call once with a JSON object, or raise `NotSentError` or `NoReplyError`."""
         try:
             return self._submit(self._call_tool(name, data), CALL_TIMEOUT_S)
-        except (CancelledError, TimeoutError):
+        except CancelledError, TimeoutError:
             raise NoReplyError("the session with the server ended during the call") from None
 
     def stop(self) -> None:
@@ -103,7 +102,7 @@ class Session:
             self._loop.call_soon_threadsafe(self._stopping.set)
         self._thread.join(_JOIN_TIMEOUT_S)
 
-    def _submit(self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
+    def _submit[T](self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
         try:
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
         except RuntimeError:

@@ -100,7 +100,7 @@ def check_arguments(data: str) -> str:
     try:
         arguments = load_json(data or "{}")
         data.encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         arguments = None
     if not isinstance(arguments, dict):
         raise NotSentError("the arguments of a tool must be a JSON object")

@@ -196,7 +196,7 @@ def read_unmerged_diff(
             try:
                 replayed = branch.replay_commits(missing)
                 ranges = [(branch.base, last.commit) for last in replayed[-1:]]
-            except (ReplayConflictError, UsageError):  # The working tree may be in a git merge.
+            except ReplayConflictError, UsageError:  # The working tree may be in a git merge.
                 ranges = list_ranges(peer, branch.mirror, missing)
             findings += list_findings(peer, list(dict.fromkeys(step.task for step in missing)))
             combined = _read_files(peer, branch.mirror, missing, ranges, read_patches)

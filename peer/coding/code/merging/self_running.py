@@ -367,7 +367,7 @@ def read_install_steps(
     try:
         package = json.loads(manifest.removeprefix("\ufeff"))
         scripts = dict(package.get("scripts", {}).items())
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         return manifest
     hooks = {name: package[name] for name in _MANIFEST_HOOKS if name in package}
     steps = {}

@@ -61,5 +61,5 @@ def has_stale_queue(peer: LocalPeer) -> bool:
             compute_stamp(peer, queue, read_refs) != peer.home.state.get(MERGE_STAMP[queue.id])
             for queue in list_user_queues(peer)
         )
-    except (OSError, HomeError):
+    except OSError, HomeError:
         return True

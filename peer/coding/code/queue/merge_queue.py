@@ -221,9 +221,9 @@ class _Batch:
             check = BatchCheck(peer, queue, self._stack, self._log, should_stop)
             try:
                 check.settle(planner, failures)
-            except (CheckStoppedError, CheckBlockedError, MachineFaultError):
+            except CheckStoppedError, CheckBlockedError, MachineFaultError:
                 raise
-            except (OSError, SomaError):
+            except OSError, SomaError:
                 if len(ids) == 1:
                     raise
                 planner.record_error(ids)

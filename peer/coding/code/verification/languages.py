@@ -154,7 +154,7 @@ def _break_functions(source: str, statement: str) -> str:
     try:
         with warnings.catch_warnings(action="ignore"):
             module = ast.parse(source)
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         return source
     lines = source.encode().splitlines(keepends=True)
     for node in ast.walk(module):

@@ -166,7 +166,7 @@ def _restore_doctests(old: str, new: str) -> str:
     try:
         with warnings.catch_warnings(action="ignore"):
             before, after = (dict(_walk_definitions(ast.parse(text))) for text in (old, new))
-    except (SyntaxError, MemoryError):  # The old code must never be checked in place of the new.
+    except SyntaxError, MemoryError:  # The old code must never be checked in place of the new.
         return new
     old_lines, lines = old.split("\n"), new.split("\n")
     for name, node in sorted(after.items(), key=lambda item: -getattr(item[1], "lineno", 0)):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import wraps
 from http import HTTPStatus
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from peer.coding.forge.clients.errors import (
@@ -32,9 +32,6 @@ MAX_PAGES = 200
 _TIMEOUT_S = 60
 _DEFAULT_WAIT_S = 60
 _MAX_WAIT_S = 3_600
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 def send(
@@ -89,11 +86,11 @@ def read_message(response: HttpResponse) -> str:
     """Return the explanation in an API's error response, or "" if there is none."""
     try:
         return str(json.loads(response.text)["message"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return ""
 
 
-def reject_malformed(operation: Callable[P, T]) -> Callable[P, T]:
+def reject_malformed[**P, T](operation: Callable[P, T]) -> Callable[P, T]:
     """Make an operation raise `OutageError` for a malformed response, such as a proxy's page."""
 
     @wraps(operation)

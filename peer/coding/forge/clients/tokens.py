@@ -99,5 +99,5 @@ def _read_file(path: str) -> StoredToken:
     try:
         fields = json.loads(read_private(path))
         return StoredToken(fields["kind"], fields["server_url"], fields["token"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         raise BadTokenError(f"{path} is damaged", "delete it and run `peer forge login`") from None

@@ -68,7 +68,7 @@ class PollContext:
         """
         try:
             yield
-        except (BadTokenError, RateLimitError, HomeError):
+        except BadTokenError, RateLimitError, HomeError:
             raise
         except SomaError as error:
             self.failures.append((subject, error))

@@ -143,11 +143,11 @@ class PoolWorker:
             try:
                 if self._wait_for_lease(peer, spec):
                     self._supervise(peer, spec)
-            except (JoinRefusedError, LeaseEndedError):
+            except JoinRefusedError, LeaseEndedError:
                 with announce_departure(folder):  # The attempts delete their own sandboxes.
                     wait_for_attempts(peer, _ATTEMPT_STOP_MS)
                 raise
-            except (SomaError, OSError):
+            except SomaError, OSError:
                 with suppress(SomaError):
                     self._leave(spec)
                 raise

@@ -79,7 +79,7 @@ def can_skip_hook(argv: Sequence[str]) -> bool:
             return _can_skip_call(database, argv[3], folder, argv[1])
         finally:
             database.close()
-    except (OSError, ValueError, sqlite3.Error):
+    except OSError, ValueError, sqlite3.Error:
         return False
 
 

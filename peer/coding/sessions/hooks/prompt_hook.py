@@ -43,7 +43,7 @@ def answer_prompt_hook(argv: Sequence[str]) -> bool:
         if output is not None:
             sys.stdout.write(f"{json.dumps(output)}\n")
             sys.stdout.flush()
-    except (SomaError, OSError, sqlite3.Error):
+    except SomaError, OSError, sqlite3.Error:
         os.environ.update(inherited)
         return False
     return True

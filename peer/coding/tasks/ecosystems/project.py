@@ -84,7 +84,7 @@ class Project:
         text = self.read(path).removeprefix("\ufeff")
         try:
             return read_object(tomllib.loads(text) if path.endswith(".toml") else json.loads(text))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return {}
 
 

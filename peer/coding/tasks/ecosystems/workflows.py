@@ -46,7 +46,7 @@ def list_skipped_steps(project: Project, commands: str) -> list[Omission]:
         try:
             workflow = yaml.load(project.read(path), yaml.BaseLoader)  # noqa: S506 (it has no tags)
             steps = list(_find_steps(workflow, "", set()))
-        except (yaml.YAMLError, RecursionError):
+        except yaml.YAMLError, RecursionError:
             workflow, steps = None, []
         if not steps:
             omissions[path] = Omission("ci_step", path, "its CI steps cannot be read")

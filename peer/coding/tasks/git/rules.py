@@ -119,5 +119,5 @@ def _read_file(path: str) -> str:
     try:
         with open(path, "rb") as file:
             return decode_losslessly(file.read())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""

@@ -271,7 +271,7 @@ def list_ignored_additions(
                 layout = {"GIT_DIR": repository.git_directory, "GIT_WORK_TREE": top}
                 output = repository.user_git.run(*check, stdin=stdin, max_status=1, **layout)
                 ignored.update(split_paths(output))
-        except (OSError, ValueError, SomaError):
+        except OSError, ValueError, SomaError:
             ignored.update(added)
     return sorted(path.removeprefix("./") for path in ignored)
 

@@ -148,7 +148,7 @@ def _scan_directory(directory: str) -> list[SkillSource]:
     """Return the entries of a directory that are meant to be skills, folders before loose files."""
     try:
         names = sorted(name for name in os.listdir(directory) if not name.startswith("."))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     except OSError:
         return [SkillSource(os.path.basename(directory), directory)]  # Loading it reports why.

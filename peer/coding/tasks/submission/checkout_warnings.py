@@ -189,7 +189,7 @@ def list_config_warnings(
     try:
         top, git = _open_top(repository)
         status = repository.status.get(CONFIG_FILE)
-    except (GitError, UsageError):
+    except GitError, UsageError:
         return []  # Submitting the task reports an unusable repository.
     head = start or repository.head
     try:

@@ -130,7 +130,7 @@ def load_preview(task_folder: str) -> Preview | None:
     try:
         with open(os.path.join(task_folder, _PREVIEW), "rb") as file:
             preview = Preview(*json.load(file))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     latest = next(reversed(_load_index(task_folder)), "0.0")
     return preview if int(latest.partition(".")[2]) < preview.attempt else None
@@ -217,7 +217,7 @@ def _load_index(task_folder: str) -> _Index:
     try:
         with open(os.path.join(task_folder, _INDEX), "rb") as file:
             index: _Index = json.load(file)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return {}
     return index
 

@@ -6,7 +6,7 @@ In the database, "" stands for the local peer; a record has only full addresses.
 from __future__ import annotations
 
 import hashlib
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from peer.bus.mail.save_attachments import sanitize_filename
 from peer.coding.tasks.lifecycle.incidents import import_events
@@ -54,8 +54,6 @@ MAX_COMMAND_TIME_S = 2**33  # The number of a command may jump to any Unix time 
 _MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 _MIN_DETAIL_BYTES = 64
 _NOTE_IDENTITY_CHARS = 12  # Every shortened copy of a note keeps this much of its text.
-
-RecordMessage = TypeVar("RecordMessage", TaskState, TaskSubmission)
 
 
 def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
@@ -116,7 +114,9 @@ def _get_progress(source: Task | TaskRecord) -> dict[str, Any]:
     return {name: getattr(source, name) for name in field_names(TaskProgress)}
 
 
-def fit_message(peer: LocalPeer, message: RecordMessage, recipient: str) -> RecordMessage:
+def fit_message[RecordMessage: (TaskState, TaskSubmission)](
+    peer: LocalPeer, message: RecordMessage, recipient: str
+) -> RecordMessage:
     """Shorten a message until it fits into an item: its details first, and its result last.
 
     Args:
@@ -141,7 +141,9 @@ def fit_message(peer: LocalPeer, message: RecordMessage, recipient: str) -> Reco
     return shortened
 
 
-def _shorten_message(message: RecordMessage, detail_bytes: int) -> RecordMessage:
+def _shorten_message[RecordMessage: (TaskState, TaskSubmission)](
+    message: RecordMessage, detail_bytes: int
+) -> RecordMessage:
     record = _shorten_record(message.task, detail_bytes)
     assignment = getattr(message, "assignment", None)
     if assignment is None:

@@ -62,7 +62,7 @@ def describe_task(host: LocalPeer, task_id: str) -> Row | None:
     """Return the fields of a task's `Span`, or None if the machine does not have the task."""
     try:
         task = host.home[TaskStore].get(task_id)
-    except (NotFoundError, UsageError):
+    except NotFoundError, UsageError:
         return None
     tokens, micro_usd, charge = host.home[TaskStore].sum_task_usage(task)
     has_ended = task.state in ("done", "failed", "cancelled")

@@ -116,6 +116,6 @@ def name_task(peer: Peer, task_id: str) -> str:
     """Return a task's name or the start of its text, or its short id if it has been deleted."""
     try:
         task = peer.home[TaskStore].get(task_id)
-    except (NotFoundError, UsageError):
+    except NotFoundError, UsageError:
         return task_id[:8]
     return task.name or filters.format_title(task.text or task.method)

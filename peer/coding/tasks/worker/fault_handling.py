@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TypeVar
 
 from peer.coding.tasks.lifecycle import faults, merge_state
 from peer.coding.tasks.lifecycle.incidents import list_known_incidents, record_incident
@@ -23,7 +22,6 @@ from peer.platform.deletion import delete_tree
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.records import replace
 
-T = TypeVar("T")
 FILLED_DURING_RUN = "ran out of disk space during an attempt"
 _POLL_INTERVAL_MS = 1_000
 _POLLS_PER_REVIEW = 5
@@ -33,7 +31,7 @@ _MAX_UNCONFIRMED_RETRIES = 30  # About 50 minutes.
 _MAX_FREE_RUNS = 3
 
 
-def repeat_after_faults(
+def repeat_after_faults[T](
     peer: LocalPeer,
     task: Task,
     step: Callable[[], T],

@@ -176,7 +176,7 @@ def _locate_cloud_credentials(environment: dict[str, str]) -> Path:
 def _read_file(path: Path) -> bytes:
     try:
         return path.read_bytes()
-    except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
+    except FileNotFoundError, IsADirectoryError, NotADirectoryError:
         return b""  # `~/.env` is often a Python environment.
 
 

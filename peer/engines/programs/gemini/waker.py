@@ -98,5 +98,5 @@ def _read_last_summary(path: str) -> bytes:
         with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
             start = text.rfind(b"<state_snapshot>")
             return b"" if start < 0 else text[start : text.find(b"</state_snapshot>", start)]
-    except (OSError, ValueError):  # An empty file cannot be mapped.
+    except OSError, ValueError:  # An empty file cannot be mapped.
         return b""

@@ -165,7 +165,7 @@ def _load_config() -> Json:
 def _read_text(path: Path) -> str:
     try:
         return path.read_text(encoding="utf-8-sig", errors="replace")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error.strerror}); check its permissions") from error

@@ -201,7 +201,7 @@ def _connect(url: str) -> Connection[Any]:
             prepare_threshold=None,
             client_encoding="utf8",
         )
-    except (psycopg.ProgrammingError, UnicodeError):  # The parser's messages quote the password.
+    except psycopg.ProgrammingError, UnicodeError:  # The parser's messages quote the password.
         raise _make_error("the URL is invalid") from None
     except psycopg.Error as error:
         raise _make_error(str(error)) from None

@@ -7,7 +7,7 @@ it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from peer.home.storage.database import ChangeStamp, Database, Store
 from soma_protocol import canonical
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from soma_protocol.governance.documents import DocumentHead
     from soma_protocol.governance.verify import StewardDocument
 
-T = TypeVar("T")
 _COLUMNS = "hash, type, scope, number, data, keys, texts, text_key, is_foreign"
 
 
@@ -67,7 +66,7 @@ class DocumentStore(Store):
         self._derived: dict[str, tuple[ChangeStamp, Any]] = {}
         self._is_encrypted: dict[str, bool] = {}
 
-    def get_derived(self, name: str, compute: Callable[[], T]) -> T:
+    def get_derived[T](self, name: str, compute: Callable[[], T]) -> T:
         """Return the result of `compute`, cached under `name` until the stored documents change."""
         stamp = self._db.get_change_stamp("document", "admission", "withheld_document")
         entry = self._derived.get(name)

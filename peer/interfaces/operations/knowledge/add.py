@@ -302,4 +302,6 @@ def retract(peer: LocalPeer, id: Id, *, reason: Reason = "") -> Result[Sent | Ca
     """
     check_may_withdraw(peer, id, "retract")
     outcome = retract_item(peer, id, reason)
-    return report_cancelled(outcome) if isinstance(outcome, Cancelled) else report_sent(outcome)
+    if isinstance(outcome, Cancelled):
+        return report_cancelled(outcome)
+    return Result(*report_sent(outcome))

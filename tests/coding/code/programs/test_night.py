@@ -67,7 +67,7 @@ QUESTION = "How many seconds should a token last?"
 EXPORTS = "src/itsdangerous/__init__.py"
 
 # A conversation yields the model's responses, and is sent the request that follows each one.
-Conversation = Generator[ModelResponse, ModelRequest, None]
+Conversation = Generator[ModelResponse, ModelRequest]
 Step = Generator[ModelResponse, ModelRequest, str]
 
 

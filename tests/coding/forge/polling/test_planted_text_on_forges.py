@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import fields, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -16,11 +16,10 @@ from tests.support.forge.fake import MAINTAINER, STRANGER
 from tests.support.forge.watcher import LABEL, Watcher
 from tests.support.homes import tasks as homes
 
-RecordT = TypeVar("RecordT", Issue, Comment)
 SET_BY_THE_FORGE = ("id", "url", "author")
 
 
-def plant_fields(record: RecordT, canaries: Canaries) -> RecordT:
+def plant_fields[RecordT: (Issue, Comment)](record: RecordT, canaries: Canaries) -> RecordT:
     """Add a marker to each text of a record that its author can choose."""
     changes: dict[str, Any] = {}
     for field in fields(record):

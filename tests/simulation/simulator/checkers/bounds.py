@@ -341,7 +341,7 @@ def _list_item_hashes(page: bytes) -> list[str]:
     """Return the item hashes in a page's header, or none if the page is malformed."""
     try:
         return [str(digest) for digest in orjson.loads(page)["signed"]["items"]]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return []
 
 
@@ -350,5 +350,5 @@ def _list_attachment_hashes(page: bytes) -> list[str]:
     try:
         items = [item for item in orjson.loads(page)["items"] if item is not None]
         return [file["sha256"] for item in items for file in item.get("attachments", ())]
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return []

@@ -373,7 +373,7 @@ def _is_valid_page(page: SignedPayload, data: bytes) -> bool:
         public_key = urlsafe_b64decode(page.body["key"] + "==")
         signature = urlsafe_b64decode(value["signatures"][0]["sig"] + "==")
         Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
-    except (InvalidSignature, ValueError, TypeError, KeyError, IndexError):
+    except InvalidSignature, ValueError, TypeError, KeyError, IndexError:
         return False
     is_canonical = orjson.dumps(value, option=orjson.OPT_SORT_KEYS) == data
     return is_canonical and items == page.body["items"]

@@ -256,7 +256,7 @@ def inject_removed_item(world: World, instance: Instance, rng: SeededRng) -> str
         page = canonical.decode(data)
         items = page["items"]
         index = rng.randrange(len(items))
-    except (RuleError, KeyError, TypeError, ValueError):
+    except RuleError, KeyError, TypeError, ValueError:
         return None  # Another fault has already damaged the file.
     if items[index] is None:
         return None

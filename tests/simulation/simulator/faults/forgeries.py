@@ -96,7 +96,7 @@ def _decode_envelope(data: bytes) -> dict[str, Any] | None:
     try:
         value = canonical.decode(data)
         value["signed"]["type"], value["signatures"][0]["key"]
-    except (RuleError, KeyError, TypeError, IndexError):
+    except RuleError, KeyError, TypeError, IndexError:
         return None  # Another fault has already damaged the file.
     return value if isinstance(value, dict) else None
 

@@ -67,7 +67,7 @@ class GitHubForge:
         path = f"{self._path}/collaborators/{quote(account, safe='')}/permission"
         try:
             return self._client.call("GET", path)["permission"] in ("admin", "write")
-        except (NotFoundError, RefusedError):  # Only accounts with write access may ask.
+        except NotFoundError, RefusedError:  # Only accounts with write access may ask.
             return False
 
     @reject_malformed

@@ -209,7 +209,7 @@ def _read_explanation(response: HttpResponse) -> str:
             error if isinstance(error, str) else error.get("message") or _name_field(error)
             for error in json.loads(response.text)["errors"]
         ]
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         details = []
     return one_line(response.redact(": ".join([rest.read_message(response), *details])), 300)
 

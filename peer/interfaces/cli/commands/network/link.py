@@ -157,7 +157,7 @@ def _find_steward(
     side = Invocation(home=invocation.home, network=share, name=None, json=invocation.json)
     try:
         folder, _ = side.steward()
-    except (NotFoundError, UsageError, WrongShareError):
+    except NotFoundError, UsageError, WrongShareError:
         return None
     return partial(_open_session, side, folder, passphrase_file, rings)
 
