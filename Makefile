@@ -1,6 +1,7 @@
-# Development tasks. Requires Python >= 3.11 and make; Python dependencies are installed in .venv.
+# Development tasks. Requires Python >= 3.14 and make; Python dependencies are installed in .venv.
 
-PYTHON  ?= python3
+# The version in .python-version is preferred, because orjson has no wheel for a newer one.
+PYTHON  ?= $(shell command -v python$$(cat .python-version) || echo python3)
 WORKERS ?= 2
 # Integration tests wait for subprocesses or I/O, so they use more processes than there are cores.
 TESTERS ?= 3
@@ -212,8 +213,10 @@ nanobot:  ## Install nanobot, with which the benchmark `answer` compares a turn
 	  build/nanobot/bin/python -m pip install --quiet --no-deps --no-compile \
 	    --target build/nanobot/tokenizer llama-index-core==0.14.26; }
 
-hermes:  ## Install Hermes Agent, with whose gateway the benchmark `answer` compares a turn
-	test -x $(FRAMEWORKS)/hermes/bin/pip || $(PYTHON) -m venv $(FRAMEWORKS)/hermes
+hermes:  ## Install Hermes Agent, with whose gateway the benchmark `answer` compares a turn (needs micromamba)
+	@# It does not support Python 3.14.
+	test -x $(FRAMEWORKS)/hermes/bin/pip || micromamba create --quiet --yes \
+	  --prefix $(FRAMEWORKS)/hermes --channel conda-forge python=3.13 pip
 	$(FRAMEWORKS)/hermes/bin/pip --disable-pip-version-check install --quiet \
 	  hermes-agent==0.19.0 aiohttp==3.14.1
 
@@ -279,8 +282,8 @@ clean:  ## Remove the virtual environment, build output and caches
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .import_linter_cache
 
 $(CREATED):
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo >&2 \
-	  'Python >= 3.11 is required; select it with, for example, make PYTHON=python3.12'; \
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || { echo >&2 \
+	  'Python >= 3.14 is required; install it, or select it with make PYTHON=PATH'; \
 	  exit 1; }
 	@$(PYTHON) -c 'import ensurepip' || { echo >&2 \
 	  '`$(PYTHON)` cannot create virtual environments; install its venv package (Debian: python3-venv)'; \

@@ -1,4 +1,4 @@
-// A peer that follows SPEC.md beyond its minimal profile. Needs Node 20+ and no packages.
+// A peer that follows SPEC.md beyond its minimal profile. Needs Node 26+ and no packages.
 //
 //   node peer.mjs HOME join FOLDER NAME ROOT [TICKET]   request admission; ROOT is the root's fingerprint,
 //                                                       and TICKET the seed of a ticket's key in hex

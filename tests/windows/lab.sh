@@ -13,7 +13,7 @@ set -euo pipefail
 script=$(realpath "$0")
 checkout=${script%/tests/windows/*}
 lab=$(realpath -m "${WINDOWS_LAB:-$checkout/build/windows}")
-python_version=${WINDOWS_PYTHON:-3.11}
+python_version=${WINDOWS_PYTHON:-$(<"$checkout/.python-version")}
 drive_c=$lab/wine/drive_c
 scratch=$lab/scratch
 mingw=x86_64-w64-mingw32
@@ -104,12 +104,12 @@ install_git() {
 install_python() {
   local site=$drive_c/Python/Lib/site-packages
   micromamba create -qy -r "$scratch" -p "$drive_c/Python" --platform win-64 -c conda-forge \
-    "python=$python_version" pip nodejs=20
+    "python=$python_version" pip nodejs
   # micromamba lays out pure Python packages as on Linux.
   cp -r "$drive_c/Python/lib/python$python_version/site-packages/." "$site"
   rm -r "$drive_c/Python/lib"
 
-  # pip would read 3.11 as 3.11.0, which some pinned packages do not support.
+  # pip would read 3.14 as 3.14.0, which some pinned packages do not support.
   local full_version
   full_version=$(basename "$drive_c"/Python/conda-meta/python-3*.json | cut -d- -f2)
   # pip evaluates markers for this machine, so the three Windows-only packages are named.

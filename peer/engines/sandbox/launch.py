@@ -26,7 +26,7 @@ from peer.platform.shell import join_posix, quote_posix
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
-SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
+SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.84"
 TOOL_SOCKET = "tools.sock"  # In the control directory.
 # srt and Claude Code make this directory writable by default, and all their runs share it.
 _SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"

@@ -127,7 +127,7 @@ def find_missing_programs() -> list[SandboxProblem]:
         can_install = find_program("npm") is not None
         remedy = SANDBOX_REMEDY
         if not can_install:
-            remedy = "install Node.js 20.11 or newer with npm, then run `peer doctor --fix`"
+            remedy = "install Node.js 26 or newer with npm, then run `peer doctor --fix`"
         problems.append(SandboxProblem("not installed: sandbox-runtime (srt)", remedy, can_install))
     return problems
 
