@@ -29,6 +29,7 @@ TOP_LEVEL = {
     ".gitattributes",
     ".github",
     ".gitignore",
+    ".python-version",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",

@@ -64,13 +64,14 @@ _LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))
 _MAX_COMMANDS_PER_WORKER = 100
 # Room in the server's arguments and environment for those of a detached process.
 _PADDING = " " * 20_000
+_SYS_PIDFD_OPEN = 434  # On x86, Arm and RISC-V.
 _SO_PEERCRED = getattr(socket, "SO_PEERCRED", 0)  # Linux only.
 _IDLE_THREADS = ("MainThread", "share-deadline")
 
 
 def can_fork(env: Mapping[str, str]) -> bool:
     """Return whether a command with this environment can be run by the fork server."""
-    if not hasattr(os, "pidfd_open"):  # Only Linux has it.
+    if not os.path.exists("/proc/self/fdinfo"):  # Only Linux has pidfds.
         return False
     server_env = get_environment()
     return all(
@@ -366,7 +367,7 @@ def _serve_requests(path: str) -> list[str]:
             write_tag(pid, tag)  # The client may look for the process before that has run.
             with suppress(BrokenPipeError):
                 client.sendall(b"%d\n" % pid)
-            running[os.pidfd_open(pid)] = pid, client  # type: ignore[attr-defined, unused-ignore]  # Linux only.
+            running[_open_pidfd(pid)] = pid, client
         else:
             write_tag(os.getpid(), tag)
             for inherited in filter(None, (client, worker.client, worker.control, *sockets)):
@@ -374,6 +375,14 @@ def _serve_requests(path: str) -> list[str]:
             return [request.get("module", "peer"), *_adopt_request(request, files)]
         for file in files:
             os.close(file)
+
+
+def _open_pidfd(pid: int) -> int:
+    """Call pidfd_open(2). Builds of Python for an old glibc lack `os.pidfd_open`."""
+    pidfd: int = ctypes.CDLL(None, use_errno=True).syscall(_SYS_PIDFD_OPEN, pid, 0)
+    if pidfd < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open has failed")
+    return pidfd
 
 
 def _relay_exit_code(pidfd: int, pid: int, client: socket.socket) -> None:
