@@ -85,7 +85,9 @@ def _convert(content: bytearray, *, needs_sandbox: bool) -> str:
     python = os.path.realpath(sys.executable)
     paths = list(map(os.path.realpath, (parser.__file__, *libraries)))
     command = [python, "-I", "-S", "-B", *paths]
-    readable = [python, sysconfig.get_path("stdlib"), os.path.join(sys.base_prefix, "lib"), *paths]
+    # pyenv and uv may reach the installation through a link, which the real interpreter ignores.
+    installed = (sysconfig.get_path("stdlib"), os.path.join(sys.base_prefix, "lib"))
+    readable = [python, *map(os.path.realpath, installed), *paths]
     output = None
     with suppress(OSError), open_temporary_directory(f"{SANDBOX_FOLDER_PREFIX}document-") as folder:
         output = _run_parser(launch_isolated(command, readable, folder), content)
