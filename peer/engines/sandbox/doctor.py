@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
+from peer.engines.sandbox.launch import is_srt_outdated
 from peer.engines.sandbox.probe import (
+    SANDBOX_REMEDY,
     SandboxProblem,
     find_missing_programs,
     install_srt,
@@ -68,7 +70,10 @@ def _describe_problems(problems: list[SandboxProblem]) -> Findings:
     for problem in problems:
         fix = install_srt if problem.is_installable else None
         yield finding_warn(_CHECK, f"unavailable, {problem.description}", problem.remedy, fix)
-    if not problems:
+    if not problems and is_srt_outdated():
+        text = "sandbox-runtime is outdated, so a hostile command may change protected files"
+        yield finding_warn(_CHECK, text, SANDBOX_REMEDY, install_srt)
+    elif not problems:
         yield finding_ok(
             _CHECK,
             "the sandbox works: a test command could write its directory and could not see the "

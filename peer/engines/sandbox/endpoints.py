@@ -27,8 +27,8 @@ from peer.engines.sandbox.ports import (
 from soma_protocol.records import replace
 
 _FIRST_ADDRESS = IPv4Address("127.0.2.1")
-# Under any other user ID, bubblewrap nests a namespace in which the capability has no effect. This
-# root is only a name for the user, and can do nothing else.
+# Under any other user ID, or to forbid further user namespaces, bubblewrap nests one in which the
+# capability has no effect. This root is only a name for the user, and can do nothing else.
 _LOW_PORT_OPTIONS = ("--uid", "0", "--gid", "0", "--cap-add", "CAP_NET_BIND_SERVICE")
 
 
@@ -79,6 +79,7 @@ def open_endpoints(sandbox: Sandbox, grants: Iterable[str]) -> Iterator[Sandbox]
                 listeners.append(build_listener(path, address, port))
             if port < MIN_PORT:
                 options = list(_LOW_PORT_OPTIONS)
+                sandbox = replace(sandbox, allows_user_namespaces=True)
         private = os.path.dirname(sandbox.control)
         if addresses:
             lines = ["127.0.0.1 localhost", "::1 localhost"]

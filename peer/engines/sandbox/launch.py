@@ -70,6 +70,20 @@ def find_srt() -> str | None:
     return find_program("srt")
 
 
+def is_srt_outdated() -> bool:
+    """Return whether `srt` is known to be older than the version in `SRT_PACKAGE`."""
+    if srt := find_srt():
+        package = os.path.dirname(os.path.dirname(os.path.realpath(srt)))
+        with (
+            suppress(OSError, ValueError, KeyError),
+            open(os.path.join(package, "package.json"), "rb") as file,
+        ):
+            versions = (json.load(file)["version"], SRT_PACKAGE.rpartition("@")[2])
+            installed, pinned = ([*map(int, version.split("."))] for version in versions)
+            return installed < pinned
+    return False
+
+
 def srt_settings(sandbox: Sandbox, extra_readable: Sequence[str] = ()) -> dict[str, Any]:
     """Return a policy in the settings format that `srt` and Claude Code share."""
     return {
@@ -113,6 +127,7 @@ def launch_in_sandbox(
     srt_vendor = os.path.join(os.path.dirname(os.path.dirname(os.path.realpath(srt))), "vendor")
     extra_readable = [path for path in (srt_vendor,) if os.path.isdir(path)]
     settings = srt_settings(sandbox, extra_readable)
+    settings["allowNestedUserNamespaces"] = sandbox.allows_user_namespaces
     if sys.platform == "darwin":
         settings["network"]["allowUnixSockets"] = [os.path.join(sandbox.control, TOOL_SOCKET)]
     # Commands can read srt's environment in /proc, and a proxy's address may include a password.

@@ -94,6 +94,8 @@ class Sandbox:
         environment: The environment variables of commands in the sandbox.
         startup: Shell statements to run in the sandbox once `environment` is set.
         forward_port: Relays one more port until the run ends. It must then be added to `ports`.
+        allows_user_namespaces: Whether commands can nest user namespaces, with which they could
+            change the `write_protected` paths inside `writable`.
     """
 
     directory: str
@@ -108,6 +110,7 @@ class Sandbox:
     environment: Mapping[str, str]
     startup: str = ""
     forward_port: Callable[[int], None] | None = None
+    allows_user_namespaces: bool = False
 
 
 @record(kw_only=True)

@@ -324,6 +324,21 @@ os.symlink({srt!r}, directory + "/srt")
     assert sandbox_findings(account, "--fix") == ["ok"]
 
 
+@pytest.mark.parametrize(("version", "severity"), [("0.0.78", "warn"), ("0.0.100", "ok")])
+def test_doctor_notices_an_outdated_runtime(account: PeerCli, version: str, severity: str) -> None:
+    srt = find_program("srt", account.env["PATH"])
+    install_program(account, "srt", f'#!/bin/sh\nexec {srt} "$@"\n')
+    (user_home(account) / "package.json").write_text(json.dumps({"version": version}))
+    account.env["PATH"] = f"{user_home(account) / 'bin'}:{account.env['PATH']}"
+    assert sandbox_findings(account) == [severity]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has namespaces")
+def test_command_cannot_leave_its_mounts_through_a_user_namespace(account: PeerCli) -> None:
+    command = "unshare --version && { unshare --user true && echo NESTED || echo REFUSED; }"
+    assert run_shell(account, command).split()[-1] == "REFUSED"
+
+
 def test_agent_cannot_expose_files_to_the_sandbox_through_its_path_variable(
     account: PeerCli,
 ) -> None:
