@@ -15,6 +15,9 @@ _LOG_FILE = "proxy.log"
 # The message about a failed connection has no host name, so the request's context carries it.
 _RECORDER = r"""
 const request = new (require("node:async_hooks").AsyncLocalStorage)();
+const server = require("node:http").Server.prototype;
+const emit = server.emit;
+server.emit = function (...event) { return request.run({}, () => emit.apply(this, event)); };
 const recorded = new Set();
 const printError = console.error;
 function record(kind, target) {
@@ -27,10 +30,10 @@ console.error = console.warn = (text, ...rest) => {
   if (!String(text).startsWith("[SandboxDebug] ")) return printError(text, ...rest);
   const [, event, target] = /^\S+ ([^:]+): (\S{1,300})/.exec(text) ?? [];
   if (event === "No matching config rule, denying") record("host", target);
-  else if (event === "Allowed by config rule") request.enterWith(target);
+  else if (event === "Allowed by config rule") (request.getStore() ?? {}).target = target;
   else if (/^(CONNECT tunnel|Proxy request) failed$/.test(event)
       && !/ECONNRESET|EPIPE|hang up|after end/.test(text))
-    record("unreachable", request.getStore());
+    record("unreachable", request.getStore()?.target);
 };
 """.replace("LOG_FILE", _LOG_FILE)
 # The command inherits the environment of `srt`, and cannot load the script.

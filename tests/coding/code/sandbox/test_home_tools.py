@@ -122,17 +122,17 @@ def test_settings_and_projects_among_the_toolchains_stay_hidden(
         *(".local/share/pnpm/store/v3/files/a", "jdk-21/conf/management/jmxremote.password"),
     )
     logins = {
-        f"{maven}/conf/settings.xml": "<password>exposed</password>",
-        f"{node}/lib/node_modules/npm/npmrc": "//example.org/:_authToken=exposed",
+        f"{maven}/conf/settings.xml": "<password>qx7leaked</password>",
+        f"{node}/lib/node_modules/npm/npmrc": "//example.org/:_authToken=qx7leaked",
     }
-    write_files(home, installed | logins | dict.fromkeys(private, "exposed\n"))
+    write_files(home, installed | logins | dict.fromkeys(private, "qx7leaked\n"))
     entries = [f"{prefix}/bin" for prefix in (node, maven, "client", "plain", "flat", "linked")]
     for entry in (*entries, "top", "client/node_modules/.bin", ".local/share/pnpm"):
         (home / entry).mkdir(exist_ok=True)
         monkeypatch.setenv("PATH", str(home / entry), prepend=os.pathsep)
     monkeypatch.setenv("JAVA_HOME", str(home / "jdk"))
     programs = ["managed", "build", "in-bin", "at-top", "in-venv", "sdk"]
-    project.submit(check="; ".join([*programs, f"! grep -Rlsw 'expose[d]' {home}"]))
+    project.submit(check="; ".join([*programs, f"! grep -Rlsw 'qx7leake[d]' {home}"]))
     assert project.check().output.splitlines() == programs
 
 
