@@ -54,7 +54,8 @@ def expose_installation() -> list[str]:
     node_prefix = Path(require_program("node")).resolve().parents[1]
     needed = [ROOT, Path(sys.base_prefix), node_prefix, Path(os.environ["AGENTS"]).parent]
     closed: dict[Path, list[Path]] = {}
-    for path in map(Path.resolve, needed):
+    # A virtual environment may name its interpreter through a link, as under pyenv.
+    for path in dict.fromkeys([*map(Path.absolute, needed), *map(Path.resolve, needed)]):
         if parent := next(find_closed_parents(path), None):
             closed.setdefault(parent, []).append(path)
     prefix = [require_program("bwrap"), "--cap-add", "ALL", "--dev-bind", "/", "/"]

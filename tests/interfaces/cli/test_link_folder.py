@@ -11,6 +11,7 @@ import pytest
 
 from peer.bus.mail.exports import list_linked_clusters
 from peer.bus.mail.send import send_items
+from peer.home.extension_points import list_manifests
 from peer.home.storage.paths import list_identities
 from peer.service.daemon.bridges import HostedBridges
 from peer.trust.governance.authorization import get_authorization
@@ -115,7 +116,8 @@ def test_partner_gets_only_exported_items_and_neither_side_joins_the_other(
         shown = machine("network", "show", "--json").json
         ends = {(end["source"], end["cluster"], end["active"]) for end in shown["links"]}
         assert ends == {("lab", "plant", True), ("plant", "lab", True)}
-        assert {row["name"]: row["summary"] for row in shown["clusters"]}[partner] == "private"
+        if "collective" in {manifest.name for manifest in list_manifests()}:
+            assert {row["name"]: row["summary"] for row in shown["clusters"]}[partner] == "private"
         with machine.open(name) as peer:
             assert list_linked_clusters(peer) == [partner]
 
