@@ -32,9 +32,10 @@ from tests.support.repositories import run_git
 
 # Its tests can import it only once it is installed, because its code is in `src`.
 PACKAGE = "itsdangerous==2.2.0"
+# The versions in its `requirements/tests.txt` do not work on Python 3.14.
 SETUP = (
     "python3 -m venv --without-pip .venv &&"
-    " python3 -m pip --python .venv install -q --no-compile -e . -r requirements/tests.txt"
+    " python3 -m pip --python .venv install -q --no-compile -e . pytest freezegun"
 )
 CHECK = ".venv/bin/pytest -q"
 TIMEOUT_S = 1500  # Generous, because the machine may be busy.
