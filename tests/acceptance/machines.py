@@ -12,6 +12,7 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from itertools import takewhile
@@ -254,7 +255,8 @@ class Site:
     def install(self, package: str | Path) -> Path:
         """Install a Python package with pipx, and return the directory of its commands."""
         locations = [f"PIPX_HOME={self._base}/pipx", f"PIPX_BIN_DIR={self._base}/bin"]
-        run_as_root("env", *locations, "pipx", "install", package)
+        python = Path(sys.executable).resolve()  # The system's Python may be too old.
+        run_as_root("env", *locations, "pipx", "install", "--python", python, package)
         return self._base / "bin"
 
     def create_folder(self, *users: User) -> Path:
