@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from peer.home.turn_journal import TurnJournal
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
-    from soma_registry.heartbeat_cache import HeartbeatCache
 
 HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
@@ -89,9 +88,7 @@ class LocalPeer:
         open_peers: The agents that a chat keeps open for reading, by their directories.
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
-        next_probe_ms: The monotonic time before which a daemon writes no test file again.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
-        heartbeat_cache: The heartbeats that the current round of the machine's ticks has read.
         environment_files: By directory, the period and the result of the last search for them.
         lookup_times_ms: The monotonic times of the last hour's knowledge searches for each remote
             address, for rate limiting.
@@ -124,9 +121,7 @@ class LocalPeer:
     open_peers: dict[str, LocalPeer] = field(default_factory=dict)
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
-    next_probe_ms: int = 0
     last_polled_ms: dict[str, int] = field(default_factory=dict)
-    heartbeat_cache: HeartbeatCache | None = None
     environment_files: dict[str, tuple[int, Sequence[str]]] = field(default_factory=dict)
     lookup_times_ms: dict[str, list[int]] = field(default_factory=dict)
     progress: Callable[[int, int, str], None] = _ignore_progress
@@ -152,12 +147,15 @@ class LocalPeer:
 
         This throttles shared-folder reads in a process that sends many messages per second.
         """
-        now_ms = self.clock.monotonic_ms()
-        last_poll_ms = self.last_polled_ms.get(resource)
-        if last_poll_ms is not None and now_ms - last_poll_ms < POLL_THROTTLE_MS:
+        if not self.is_poll_due(resource):
             return True
-        self.last_polled_ms[resource] = now_ms
+        self.last_polled_ms[resource] = self.clock.monotonic_ms()
         return False
+
+    def is_poll_due(self, resource: str) -> bool:
+        """Return whether `resource` was not polled within the last second."""
+        last_poll_ms = self.last_polled_ms.get(resource)
+        return last_poll_ms is None or self.clock.monotonic_ms() - last_poll_ms >= POLL_THROTTLE_MS
 
     def with_deadline(self, deadline_ms: int) -> LocalPeer:
         """Return a copy whose shared-folder operations fail after a monotonic deadline."""
@@ -288,6 +286,7 @@ def open_peer(
     home: Home | None = None,
     defer_key: bool = False,
     host_settings: Settings | None = None,
+    share: Share | None = None,
 ) -> LocalPeer:
     """Open the peer that is stored in a directory.
 
@@ -300,11 +299,12 @@ def open_peer(
         home: The directory's database, if it is already open.
         defer_key: Whether to load the signing key, and report damage to it, only on first use.
         host_settings: For an agent, the settings of its host, if they are already loaded.
+        share: The shared folder's backend, if it is already open.
     """
     identity_files = stat_identity_files(folder)
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
-    share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
+    share = share or open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
     settings = _load_peer_settings(folder, host_settings)
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TextIO
+from zlib import crc32
 
 from peer.home.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.home.storage.paths import (
@@ -25,6 +26,7 @@ from peer.home.storage.paths import (
     is_nats_url,
     is_url,
 )
+from peer.platform.drives import find_remote_mount_type, is_network_filesystem
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
 from soma_registry import layout, steward_documents
@@ -35,6 +37,7 @@ from soma_registry.interface import Entry, Rank, ReportsProgress, Share
 if TYPE_CHECKING:
     from soma_registry.nats import NatsShare, StreamWatcher
 
+HANDOFF_PREFIX = "handoff."  # Of a directory in the home, one for each network drive.
 DEFAULT_TIMEOUT_S = 5.0
 RATE_LIMITED_EXTRA_MS = 8_000  # Added to timeouts, because one fetch takes several round trips.
 
@@ -85,8 +88,8 @@ def open_share(
         path: A directory, a NATS URL or a git URL.
         writer: The local peer's name, which is used in the names of temporary files.
         entropy: The source of those names' random part. The default is the operating system.
-        home: The `PEER_HOME` directory, which holds the mirror of a git remote. Without it,
-            the process fetches everything again.
+        home: The `PEER_HOME` directory, which holds the mirror of a git remote, and the pages
+            on their way to a network drive. Without it, the process fetches everything itself.
 
     Raises:
         UsageError: The URL is invalid.
@@ -99,7 +102,22 @@ def open_share(
     if is_nats_url(path):
         return _import_nats_backend()(path)
     source = entropy or SystemEntropy()
-    return FolderShare(path, writer, lambda: canonical.encode_base32(source.random_bytes(10)))
+    mount_type = find_remote_mount_type(path)
+    folder = FolderShare(
+        path,
+        writer,
+        lambda: canonical.encode_base32(source.random_bytes(10)),
+        is_remote=is_network_filesystem(mount_type),
+    )
+    if not mount_type:
+        return folder
+    from soma_registry.drive.handoff import Handoff
+    from soma_registry.drive.share import DriveShare
+
+    clock = SystemClock()
+    name = f"{HANDOFF_PREFIX}{crc32(os.fsencode(folder.root)):08x}"
+    handoff = Handoff(os.path.join(home, name), clock.wall_ms) if home else None
+    return DriveShare(folder, clock.monotonic_ms, handoff)
 
 
 def create_share(path: str, writer: str, entropy: Entropy, home: str) -> Share:
@@ -183,7 +201,8 @@ class WatchdogShare:
 
     def __init__(self, inner: Share, clock: Clock) -> None:
         self._clock = clock
-        self._started_ms: int | None = None
+        self._is_busy = False
+        self._progress_ms = 0
         self.completed_operations = 0
         self.stall_hint = DEFAULT_STALL_HINT
         self.current_operation = ""
@@ -192,8 +211,7 @@ class WatchdogShare:
 
     def stalled_ms(self) -> int:
         """Return the time since the running operation last made progress, or 0 if idle."""
-        started_ms = self._started_ms
-        return 0 if started_ms is None else self._clock.monotonic_ms() - started_ms
+        return self._clock.monotonic_ms() - self._progress_ms if self._is_busy else 0
 
     def set_stall_hint(self, text: str) -> None:
         """Set the advice that is printed if the watchdog ends the process."""
@@ -208,11 +226,12 @@ class WatchdogShare:
             operation: The operation to run.
         """
         self.current_operation = f"{verb} {path}".rstrip()
-        self._started_ms = self._clock.monotonic_ms()
+        self.on_progress()
+        self._is_busy = True
         try:
             return operation()
         finally:
-            self._started_ms = None
+            self._is_busy = False
             self.completed_operations += 1
 
     def switch_backend(self, inner: Share) -> None:
@@ -269,10 +288,8 @@ class WatchdogShare:
         )
 
     def on_progress(self) -> None:
-        """Reset the stall timer, because the current operation has made progress."""
-        # The backend also reports operations that did not go through this wrapper.
-        if self._started_ms is not None:
-            self._started_ms = self._clock.monotonic_ms()
+        """Reset the stall timer, because an operation has made progress. Any thread may call it."""
+        self._progress_ms = self._clock.monotonic_ms()
 
     def write(self, path: str, data: bytes) -> None:
         """Write a file atomically under the watchdog; see `Share.write`."""

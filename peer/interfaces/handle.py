@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from peer.home.caller import Caller, get_agent_name
 from peer.home.storage import open_home_in
+from peer.home.storage.paths import get_home_root, is_url
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
     from peer.home.storage import Home
     from peer.home.storage.paths import Identity
+    from soma_registry.drive.share import DriveShare
 
 
 class PeerHandle:
@@ -52,6 +54,7 @@ class PeerHandle:
         self._thread = get_ident()
         self._home: Home | None = None if local is None else local.home
         self._local = local
+        self._drive: DriveShare | None = None
         self._caller = Caller()
         if local is not None:
             _attach_journal(local)
@@ -115,10 +118,24 @@ class PeerHandle:
                 watchdog=self._exit_on_hang,
                 home=home,
                 defer_key=self._defers_key,
+                share=self._drive,
             )
             self._local.caller = self._caller
             _attach_journal(self._local)
         return self._local
+
+    @property
+    def drive(self) -> DriveShare | None:
+        """The backend of `local` if that is a network drive. It is not public API."""
+        from peer.home.shared_folder import open_share
+        from soma_registry.drive.access import get_drive
+
+        if self._local is not None:
+            return get_drive(self._local.raw_share)
+        if self._drive is None and not is_url(self.identity.share):
+            home = get_home_root(self.folder)
+            self._drive = get_drive(open_share(self.identity.share, self.name, home=home))
+        return self._drive
 
     @property
     def home(self) -> Home:

@@ -7,6 +7,7 @@ they import little, because `peer inbox` and the hooks of sessions run hundreds 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from peer.bus.mail.hooks import MailHooks
 from peer.bus.mail.mailbox import Mailbox, poll_for_changes
@@ -17,7 +18,11 @@ from peer.home.storage import state_keys
 from peer.interfaces.handle import PeerHandle
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError, WrongShareError
 
+if TYPE_CHECKING:
+    from soma_registry.interface import Share
+
 RECEIVE_TIMEOUT_MS = 2_000
+_TIMED_OUT = "receiving timed out, so this list may be incomplete; run `peer tick`"
 
 
 def list_inbox(
@@ -70,16 +75,27 @@ def _route_inbox(peer: PeerHandle, *, unread: bool) -> list[int] | None:
 
 def _receive_new(peer: PeerHandle) -> str | None:
     """Receive new messages for at most `RECEIVE_TIMEOUT_MS`, and return why some may be missing."""
+    if (drive := peer.drive) is None:
+        return _poll_and_receive(peer, None)
+    from soma_registry.inbox import prefetch_pages
+
+    with drive.snapshot():
+        prefetch_pages(drive, peer.name)
+        return _poll_and_receive(peer, drive)
+
+
+def _poll_and_receive(peer: PeerHandle, drive: Share | None) -> str | None:
     started_ms = SystemClock().monotonic_ms()
     try:
-        poll = poll_for_changes(peer.home, peer.identity)
+        poll = poll_for_changes(peer.home, peer.identity, drive)
     except WrongShareError:
         from peer.trust.governance.refresh import verify_marker
 
         # This raises again, unless the marker was merely deleted.
         verify_marker(peer.local, fail_fast=True)
-        poll = poll_for_changes(peer.home, peer.identity)
-    if not poll.changes:
+        poll = poll_for_changes(peer.home, peer.identity, drive)
+    # A drive may be too slow for all heartbeats, and still have delivered the inbox.
+    if not (poll.changes or (drive and poll.warning)):
         return poll.warning
     # On a busy machine, the import alone could use up the time.
     remaining_ms = RECEIVE_TIMEOUT_MS - (SystemClock().monotonic_ms() - started_ms)
@@ -90,11 +106,13 @@ def _receive_new(peer: PeerHandle) -> str | None:
         if receive_only(local):
             with peer.home.transaction(durable=False):
                 peer.home.state.put(state_keys.RECEIVED_CHANGES, poll.changes)
-        elif not local.should_continue():
-            return "receiving timed out, so messages may be missing; run `peer tick`"
-    except (HomeError, HumanNeededError, ShareError) as error:
+            return None
+    except (HomeError, HumanNeededError) as error:
         return str(error)  # Messages received earlier can still be read.
-    return None
+    except ShareError as error:
+        if local.should_continue():
+            return poll.warning or str(error)
+    return poll.warning if local.should_continue() else _TIMED_OUT
 
 
 def get_message(peer: PeerHandle, id: str) -> Message:

@@ -10,6 +10,8 @@ from __future__ import annotations
 import ntpath
 import os
 import sys
+from codecs import escape_decode
+from contextlib import suppress
 
 REMOTE = "remote"
 CLOUD = "cloud"
@@ -25,6 +27,7 @@ _ONEDRIVE_VARIABLES = ("OneDrive", "OneDriveConsumer", "OneDriveCommercial")
 # Dropbox and Google Drive keep these directories at the top of their folders.
 _CLOUD_MARKERS = (".dropbox.cache", ".shortcut-targets-by-id", ".tmp.driveupload")
 _MACOS_DATA_VOLUME = "/system/volumes/data/"
+_MAX_LINKS = 8
 _DRIVE_REMOTE = 4  # A result of GetDriveTypeW.
 
 
@@ -40,6 +43,38 @@ def get_filesystem_type(path: str) -> str:
 def is_network_filesystem(filesystem_type: str) -> bool:
     """Return whether a file system type, such as "nfs4", belongs to a network or cloud drive."""
     return filesystem_type.startswith(_NETWORK_TYPES)
+
+
+def is_remote_filesystem(filesystem_type: str) -> bool:
+    """Return whether a type may have a server behind it, as any FUSE program or automount may."""
+    kind = filesystem_type.partition(".")[0]
+    return is_network_filesystem(filesystem_type) or kind in ("fuse", "autofs")
+
+
+def find_remote_mount_type(path: str) -> str:
+    """Return the type of the remote file system that holds a path, or "" for a local one.
+
+    Unlike `get_filesystem_type`, this never accesses a remote mount, and so cannot hang.
+    """
+    path = os.path.abspath(path)
+    for _ in range(_MAX_LINKS):
+        if is_remote_filesystem(filesystem_type := _get_volume_type(path)):
+            return filesystem_type
+        if (target := _resolve_first_link(path)) is None:
+            break
+        path = target
+    return ""
+
+
+def _resolve_first_link(path: str) -> str | None:
+    """Replace the outermost symbolic link in a path by its target, or return None without one."""
+    names = path.split(os.sep)
+    for count in range(2, len(names) + 1):
+        link = os.sep.join(names[:count])
+        with suppress(OSError, ValueError):
+            target = os.path.join(os.path.dirname(link), os.readlink(link))
+            return os.path.normpath(os.path.join(target, *names[count:]))
+    return None
 
 
 def is_inside(path: str, folder: str) -> bool:
@@ -71,16 +106,26 @@ def _is_unc_path(path: str) -> bool:
 
 
 def _get_mount_type(path: str) -> str:
-    import psutil
-
     try:
-        partitions = psutil.disk_partitions(all=True)
+        mounts = [mount for mount in _list_mounts() if _has_prefix(path, mount[0])]
     except OSError:
         return ""
-    mounts = [mount for mount in partitions if _has_prefix(path, mount.mountpoint)]
     # Of two mounts at the same path, the later one hides the earlier.
-    mounts.sort(key=lambda mount: len(_normalize_path(mount.mountpoint)))
-    return mounts[-1].fstype.lower() if mounts else ""
+    mounts.sort(key=lambda mount: len(_normalize_path(mount[0])))
+    return mounts[-1][1].lower() if mounts else ""
+
+
+def _list_mounts() -> list[tuple[str, str]]:
+    """Return the path and the type of each mount."""
+    if sys.platform == "linux":  # Every command asks, and importing psutil takes 20 ms.
+        with open("/proc/self/mounts", "rb") as file:
+            rows = [line.split(b" ") for line in file]
+        # The kernel writes a space or a backslash in a path as an octal escape.
+        return [(os.fsdecode(escape_decode(row[1])[0]), os.fsdecode(row[2])) for row in rows]
+    else:
+        import psutil
+
+        return [(mount.mountpoint, mount.fstype) for mount in psutil.disk_partitions(all=True)]
 
 
 def _is_in_cloud_folder(path: str) -> bool:

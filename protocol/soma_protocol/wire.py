@@ -140,16 +140,22 @@ def validate[T](cls: type[T], body: bytes, rule: str) -> T:
     Raises:
         RuleError: The JSON does not match the class.
     """
-    validator = _validators.get(cls)
-    if validator is None:
-        from pydantic_core import SchemaValidator
-
-        validator = _validators[cls] = SchemaValidator(build_core_schema(cls)).validate_json
+    validator = prepare_validator(cls)
     try:
         instance: T = validator(body, strict=True)
     except ValueError as error:  # This catches pydantic's ValidationError without importing it.
         raise _to_rule_error(cls, rule, error) from error
     return instance
+
+
+def prepare_validator(cls: type[Any]) -> Callable[..., Any]:
+    """Return the function with which `validate` checks a type. The first call takes 30 ms."""
+    validator = _validators.get(cls)
+    if validator is None:
+        from pydantic_core import SchemaValidator
+
+        validator = _validators[cls] = SchemaValidator(build_core_schema(cls)).validate_json
+    return validator
 
 
 def _to_rule_error(cls: type[Any], rule: str, error: ValueError) -> RuleError:

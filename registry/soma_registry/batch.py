@@ -1,4 +1,4 @@
-"""Snapshots and write batches, for backends on which every access is a rate-limited request.
+"""Snapshots and write batches, for backends on which every access is a slow request.
 
 `get_batching` works for every `Share`. On a backend without batches, each write is durable when it
 returns, so callers need no second code path. The rules are SHARE-22 in `interface`.

@@ -6,26 +6,40 @@ Frequently used commands call it to skip a tick when nothing is new. It verifies
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from soma_protocol import canonical
 from soma_protocol.errors import MissingError, RuleError
 from soma_protocol.records import record
 from soma_registry import layout, peer_folder, steward_documents
+from soma_registry.drive.access import prefetch
 from soma_registry.interface import Share, content_digest
-
-if TYPE_CHECKING:
-    from soma_registry.heartbeat_cache import HeartbeatCache
 
 MAX_LISTED_NAMES = 20_000
 
 
 @record
-class ChangeSummary:
-    """The content of `NETWORK.json`, and a digest of all new content (empty if there is none)."""
+class Changes:
+    """The content of the shared folder that a peer may not have processed.
+
+    Attributes:
+        marker: The content of `NETWORK.json`.
+        pages: The names in the peer's inbox.
+        documents: The paths of the steward documents that it lacks.
+        ticket_files: The names of all join requests and admissions, which stay once they are used.
+        announcements: A token for each heartbeat that announces mail for it, or new feed pages.
+    """
 
     marker: bytes
-    change_digest: bytes
+    pages: list[str]
+    documents: list[str]
+    ticket_files: list[str]
+    announcements: list[str]
+
+    @property
+    def digest(self) -> bytes:
+        """A digest of all but the marker, which is empty if there is nothing else."""
+        text = "\n".join([*self.pages, *self.documents, *self.ticket_files, *self.announcements])
+        return content_digest(text.encode("utf-8", "surrogatepass")) if text else b""
 
 
 def detect_changes(
@@ -33,9 +47,8 @@ def detect_changes(
     local_name: str,
     members: Sequence[str],
     feeds: Mapping[tuple[str, str], int],
-    documents: Collection[str],
-    cache: HeartbeatCache | None = None,
-) -> ChangeSummary:
+    digests: Collection[str],
+) -> Changes:
     """Check the shared folder for new direct messages, published pages and steward documents.
 
     Args:
@@ -43,26 +56,31 @@ def detect_changes(
         local_name: The local peer's short name.
         members: The short names of the members whose heartbeats to check.
         feeds: The highest feed sequence number received, by (author, epoch).
-        documents: The digests of the steward documents that are already known.
-        cache: The heartbeats that the machine's other peers have just read.
+        digests: Those of the steward documents that are already known.
     """
+    inbox = layout.inbox_folder(local_name)
+    prefetch(share, (*steward_documents.PREFETCH_KEYS, f"{inbox}/"))
+    prefetch(share, map(layout.heartbeat_path, members))
     marker = steward_documents.fetch_marker(share)
-    changes = _list_names(share, layout.inbox_folder(local_name))
-    known_prefixes = {digest[:length] for digest in documents for length in (8, 16)}
-    for folder in (layout.CHARTER, layout.ORDERS):
-        for name in _list_names(share, folder):
-            if name.endswith(".json") and name.split(".")[-2] not in known_prefixes:
-                changes.append(name)
-    heartbeats = peer_folder.fetch_heartbeats(share, members, [None] * len(members), cache)
-    for data in heartbeats:
-        if isinstance(data, bytes) and (
-            change := _describe_heartbeat_change(data, local_name, feeds)
-        ):
-            changes.append(change)
-    return ChangeSummary(
-        marker,
-        content_digest("\n".join(changes).encode("utf-8", "surrogatepass")) if changes else b"",
+    pages = _list_names(share, inbox)
+    charter = _list_names(share, layout.CHARTER)
+    known_prefixes = {digest[:length] for digest in digests for length in (8, 16)}
+    documents = [
+        f"{folder}/{name}"
+        for folder, names in (
+            (layout.CHARTER, filter(layout.is_document_file, charter)),
+            (layout.ORDERS, filter(layout.is_order_file, _list_names(share, layout.ORDERS))),
+        )
+        for name in names
+        if name.split(".")[-2] not in known_prefixes
+    ]
+    tokens = (
+        _describe_heartbeat_change(data, local_name, feeds)
+        for data in peer_folder.fetch_heartbeats(share, members, [None] * len(members))
+        if isinstance(data, bytes)
     )
+    ticket_files = [*filter(layout.is_ticket_file, charter)]
+    return Changes(marker, pages, documents, ticket_files, [*filter(None, tokens)])
 
 
 def _list_names(share: Share, folder: str) -> list[str]:

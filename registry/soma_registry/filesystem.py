@@ -16,6 +16,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
@@ -252,7 +253,8 @@ def add_folder_permissions(directory: DirectoryHandle, mode: int) -> None:
 def make_world_readable(fd: int) -> None:
     """Set an open file's mode to 0644, if the drive supports modes (LAYOUT-5)."""
     try:
-        set_file_mode(fd, 0o644)
+        if stat.S_IMODE(os.fstat(fd).st_mode) != 0o644:  # Only the change asks a file server.
+            set_file_mode(fd, 0o644)
     except OSError as error:
         if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:
             raise
@@ -260,13 +262,39 @@ def make_world_readable(fd: int) -> None:
 
 _ROOT_FLAGS = os.O_RDONLY | O_PATH | O_DIRECTORY  # O_PATH needs only search permission.
 _SUBDIRECTORY_FLAGS = _ROOT_FLAGS | O_NOFOLLOW
+_MAX_LOOKUP_WAIT_S = 1.0
+
+
+class SharedLookups:
+    """Lets one thread look up a directory first, so that the others find it in the kernel's cache.
+
+    The kernel would otherwise send a request for each of them.
+    """
+
+    def __init__(self) -> None:
+        self._running: dict[tuple[str, ...], threading.Event] = {}
+
+    @contextmanager
+    def take_turn(self, names: tuple[str, ...]) -> Iterator[None]:
+        """Enter the block at once, or after the thread that is in it for the same directory."""
+        finished = threading.Event()
+        first = self._running.setdefault(names, finished)
+        if first is not finished:
+            first.wait(_MAX_LOOKUP_WAIT_S)  # It may be stuck in a mount that was replaced.
+        try:
+            yield
+        finally:
+            if first is finished:
+                del self._running[names]
+                finished.set()
 
 
 class PathResolver:
     """A context manager that opens directories below a root without following links."""
 
-    def __init__(self, root: str, by_descriptor: bool) -> None:
+    def __init__(self, root: str, by_descriptor: bool, lookups: SharedLookups | None) -> None:
         self._root = root
+        self._lookups = lookups
         self._by_descriptor = by_descriptor
         self._names: list[str] = []
         self._handles: list[DirectoryHandle] = []
@@ -316,7 +344,11 @@ class PathResolver:
             open_names.pop()
             _close_handle(handles.pop())
         for name in names[common:]:
-            handles.append(_open_subdirectory(handles[-1], name))
+            if self._lookups is None:
+                handles.append(_open_subdirectory(handles[-1], name))
+            else:
+                with self._lookups.take_turn((*open_names, name)):
+                    handles.append(_open_subdirectory(handles[-1], name))
             open_names.append(name)
         return handles[-1]
 

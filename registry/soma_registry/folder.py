@@ -29,6 +29,7 @@ from soma_registry.filesystem import (
     SPECIAL_FILE_ERRNOS,
     DirectoryHandle,
     PathResolver,
+    SharedLookups,
     add_folder_permissions,
     is_writable,
     list_visible_names,
@@ -89,6 +90,8 @@ class FolderShare:
         root: str,
         writer: str,
         nonce: Callable[[], str],
+        *,
+        is_remote: bool = False,
     ) -> None:
         """Open the shared folder in an existing directory, without accessing it yet.
 
@@ -97,7 +100,10 @@ class FolderShare:
             writer: The first part of temporary file names, `.<writer>.<nonce>`. It must be a safe
                 name.
             nonce: Returns a new safe name on each call.
+            is_remote: Whether a file server has the directory.
         """
+        self._is_remote = is_remote
+        self._lookups = SharedLookups() if is_remote else None
         self.root = os.path.abspath(root)
         self._writer = writer
         self._nonce = nonce
@@ -207,7 +213,9 @@ class FolderShare:
                         f"{path}: the temporary file disappeared", "the next tick will retry"
                     ) from error
                 raise
-            self._sync_renamed_file(directory, name)
+            # A POSIX client of NFS or SMB would not pass on the sync of a file that it only reads.
+            if not (self._is_remote and self.by_descriptor):
+                self._sync_renamed_file(directory, name)
             self._sync_folder(directory)
 
     def remove(self, path: str) -> None:
@@ -263,7 +271,7 @@ class FolderShare:
             self._rename(resolver.resolve(folders), name, f".{name}.old-{self._nonce()}")
 
     def _new_resolver(self) -> PathResolver:
-        return PathResolver(self.root, self.by_descriptor)
+        return PathResolver(self.root, self.by_descriptor, self._lookups)
 
     def _resolve_and_read(self, path: str, folders: list[str], name: str, bytes_max: int) -> bytes:
         with self._new_resolver() as resolver:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from soma_protocol import limits
 from soma_protocol.records import NamedTuple
 from soma_registry import layout
+from soma_registry.drive.access import PREFETCH_WINDOW, get_drive
 from soma_registry.interface import Share, is_listed
 from soma_registry.layout import PageName
 
@@ -57,6 +58,17 @@ def list_inbox(
     names = share.list_names(folder, MAX_PAGES_PER_TICK, rank)
     pages = [page for name in names if (page := layout.parse_inbox_file_name(name)) is not None]
     return InboxListing(pages, page_count - len(pages), junk_count)
+
+
+def prefetch_pages(share: Share, owner: str) -> None:
+    """On a network drive, start to list an inbox and to read its first pages."""
+
+    def select(names: list[str]) -> list[str]:
+        pages = sorted(filter(None, map(layout.parse_inbox_file_name, names)))
+        return [page_path(owner, page) for page in pages[:PREFETCH_WINDOW]]
+
+    if drive := get_drive(share):
+        drive.prefetch_entries(layout.inbox_folder(owner), select)
 
 
 def is_message_file(name: str) -> bool:

@@ -31,6 +31,8 @@ MARKER_BYTES_MAX = limits.steward_bytes_max + 4_096
 CHARTER = "charter"
 ORDERS = "orders"
 PEERS = "peers"
+HEARTBEAT_FILE = "heartbeat.json"
+COPY_MANIFEST_FILE = "manifest"
 
 _NAME = r"[a-z0-9](?:[a-z0-9-]{0,30}[a-z0-9])?"
 _NUMBER = r"[1-9][0-9]{0,15}"
@@ -194,12 +196,17 @@ def card_path(name: str) -> str:
 
 def heartbeat_path(name: str) -> str:
     """Return the path of a peer's heartbeat."""
-    return f"{PEERS}/{name}/heartbeat.json"
+    return f"{PEERS}/{name}/{HEARTBEAT_FILE}"
 
 
 def inbox_folder(name: str) -> str:
     """Return the path of the folder into which other peers deliver a peer's messages."""
     return f"{PEERS}/{name}/inbox"
+
+
+def is_inbox_folder(folder: str) -> bool:
+    """Return whether a path is that of any peer's inbox."""
+    return folder.split("/")[::2] == [PEERS, "inbox"] and folder.count("/") == 2
 
 
 def feed_folder(name: str) -> str:
@@ -220,6 +227,11 @@ def blobs_folder(name: str) -> str:
 def copies_folder(name: str) -> str:
     """Return the path of the folder in which a peer offers and acknowledges copies of agents."""
     return f"{PEERS}/{name}/copies"
+
+
+def copy_folder(name: str, reader: str, agent: str) -> str:
+    """Return the folder of the files that the peer `name` writes for a reader about one agent."""
+    return f"{copies_folder(name)}/{reader}/{agent}"
 
 
 def receipts_folder(name: str, cluster: str) -> str:

@@ -14,7 +14,6 @@ Peers are enumerated from the signed roster, never by listing `peers/`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from soma_protocol import limits
 from soma_protocol.errors import (
@@ -30,9 +29,6 @@ from soma_protocol.records import NamedTuple
 from soma_registry import layout
 from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share, is_listed
-
-if TYPE_CHECKING:
-    from soma_registry.heartbeat_cache import HeartbeatCache
 
 
 def write_own_file(share: Share, owner: str, path: str, data: bytes) -> None:
@@ -212,10 +208,7 @@ def write_card(share: Share, name: str, data: bytes) -> None:
 
 
 def fetch_heartbeats(
-    share: Share,
-    names: Sequence[str],
-    known: Sequence[bytes | None],
-    cache: HeartbeatCache | None = None,
+    share: Share, names: Sequence[str], known: Sequence[bytes | None]
 ) -> list[bytes | ShareError | None]:
     """Read peers' heartbeats, giving for each its bytes, None if unchanged, or a ShareError.
 
@@ -223,10 +216,7 @@ def fetch_heartbeats(
         share: The shared folder.
         names: The peers' short names.
         known: For each peer, the digest of the heartbeat last seen, or None.
-        cache: The heartbeats that the machine's other peers have just read.
     """
-    if cache is not None:
-        return cache.fetch(share, names, known)
     return share.read_many(
         [layout.heartbeat_path(name) for name in names], limits.document_bytes_max, known
     )

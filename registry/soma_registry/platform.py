@@ -37,6 +37,7 @@ _ACCESS_DENIED_WINERROR = 5
 _IN_USE_WINERRORS = (32, 33)  # sharing violation, lock violation
 _JUNCTION_TAG = 0xA0000003  # IO_REPARSE_TAG_MOUNT_POINT: a link that lstat reports as a folder.
 _MIN_WRITEBACK_BYTES = 1024 * 1024
+_WINDOWS_OPEN_FILES = 8_192  # The limit of the C runtime.
 
 
 def sync_file(descriptor: int) -> None:
@@ -65,6 +66,14 @@ def start_writeback(descriptor: int, size: int) -> None:
         with suppress(OSError):
             end = os.lseek(descriptor, 0, os.SEEK_CUR)
             os.posix_fadvise(descriptor, end - size, size, os.POSIX_FADV_DONTNEED)
+
+
+def get_open_file_limit() -> int:
+    """Return how many files this process may have open. The default on macOS is only 256."""
+    if sys.platform == "win32":
+        return _WINDOWS_OPEN_FILES
+    else:
+        return os.sysconf("SC_OPEN_MAX")
 
 
 def open_directory(path: str) -> int | None:

@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from soma_protocol.governance.verify import StewardDocument
 
 FOLDERS = (layout.CHARTER, layout.ORDERS)
+# A check for new documents reads these; see `soma_registry.drive.access.prefetch`.
+LISTING_KEYS = tuple(f"{folder}/" for folder in FOLDERS)
+PREFETCH_KEYS = (layout.MARKER, *LISTING_KEYS)
 NameFilter = Callable[[str], bool]
 _DOCUMENT_FILTERS: tuple[NameFilter, ...] = (layout.is_document_file, layout.is_order_file)
 

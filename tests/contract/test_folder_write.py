@@ -103,6 +103,14 @@ def make_raiser(error: BaseException) -> Callable[[], object]:
     return raise_error
 
 
+@pytest.fixture(autouse=True)
+def strict_umask() -> Iterator[None]:
+    """Let no new file have the right mode, so that a write has all of its steps."""
+    previous = os.umask(0o077)
+    yield
+    os.umask(previous)
+
+
 WRITE_STEPS = [
     *("open .core.00000001", "fchmod .core.00000001", "write .core.00000001"),
     *("fsync .core.00000001", "close .core.00000001", "rename .core.00000001 a"),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from io import BytesIO
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,6 +18,30 @@ from soma_protocol.errors import HomeError
 MOUNTS = [("/", "ext4"), ("/team drive", "autofs"), ("/team drive", "nfs4")]
 
 
+def fake_linux_mounts(monkeypatch: pytest.MonkeyPatch, mounts: list[tuple[str, str]]) -> None:
+    """Show some mounts in the format of fstab(5), which the kernel's table follows."""
+    table = "".join(f"x {point.replace(' ', r'\040')} {kind} rw 0 0\n" for point, kind in mounts)
+    monkeypatch.setattr(drives, "sys", SimpleNamespace(platform="linux"))
+    monkeypatch.setattr(drives, "open", lambda *_: BytesIO(table.encode()), raising=False)
+
+
+@pytest.mark.posix
+@pytest.mark.parametrize(
+    ("path", "expected_type"),
+    [("nas/net", "cifs"), ("link/net", "cifs"), ("chain", "cifs"), ("disk", ""), ("loop/net", "")],
+)
+def test_remote_mount_is_found_behind_links_without_being_accessed(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, path: str, expected_type: str
+) -> None:
+    for name, target in {"link": "nas", "chain": "link/net", "loop": "loop"}.items():
+        (tmp_path / name).symlink_to(target)
+    fake_linux_mounts(monkeypatch, [("/", "ext4"), (f"{tmp_path}/nas", "cifs")])
+    read_link, accessed = os.readlink, []
+    monkeypatch.setattr(os, "readlink", lambda link: accessed.append(link) or read_link(link))
+    assert drives.find_remote_mount_type(f"{tmp_path}/{path}") == expected_type
+    assert not [link for link in accessed if link.startswith(f"{tmp_path}/nas")]
+
+
 @pytest.mark.posix
 @pytest.mark.parametrize(
     ("path", "expected_type", "is_network"),
@@ -28,8 +54,7 @@ MOUNTS = [("/", "ext4"), ("/team drive", "autofs"), ("/team drive", "nfs4")]
 def test_file_system_type_of_a_path_comes_from_its_innermost_mount(
     monkeypatch: pytest.MonkeyPatch, path: str, expected_type: str, is_network: bool
 ) -> None:
-    partitions = [SimpleNamespace(mountpoint=point, fstype=kind) for point, kind in MOUNTS]
-    monkeypatch.setattr(psutil, "disk_partitions", lambda all: partitions)
+    fake_linux_mounts(monkeypatch, MOUNTS)
     assert get_filesystem_type(path) == expected_type
     assert is_network_filesystem(expected_type) is is_network
 

@@ -36,7 +36,7 @@ from soma_registry import layout, peer_folder
 # The documents of `peer.agents.live`.
 WATCH_FILE = "watch"
 STEPS_FILE = "steps"
-_MANIFEST = "manifest"
+_MANIFEST = layout.COPY_MANIFEST_FILE
 _MAX_MANIFEST_BYTES = encrypted_size(limits.document_bytes_max, PAIRWISE_ID_BYTES)
 _MAX_LISTED_FILES = 5_000
 _CHUNK_BYTES = 1 << 20
@@ -53,8 +53,8 @@ class Channel:
         self.other = other
         self.agent = agent
         self.name = f"{other.name}/{agent}"
-        self._outgoing = f"{layout.copies_folder(peer.name)}/{other.name}/{agent}"
-        self._incoming = f"{layout.copies_folder(other.name)}/{peer.name}/{agent}"
+        self._outgoing = layout.copy_folder(peer.name, other.name, agent)
+        self._incoming = layout.copy_folder(other.name, peer.name, agent)
         self._keys = PeerKeys(peer)
 
     def fetch_manifest(self) -> bytes:

@@ -138,9 +138,13 @@ def _receive_copy(channel: Channel, *, may_write: bool) -> None:
         is_finished = True
     else:
         is_finished = _answer_manifest(channel, manifest, may_write=may_write)
-    if is_finished:
-        with host.home.transaction(durable=False):
-            host.home.state.put(key, stamp)
+
+    def record_outcome(is_durable: bool) -> None:
+        if is_durable and is_finished:
+            with host.home.transaction(durable=False):
+                host.home.state.put(key, stamp)
+
+    get_batching(host.share).after_batch(record_outcome)
 
 
 def _answer_manifest(channel: Channel, manifest: CopyManifest, *, may_write: bool) -> bool:

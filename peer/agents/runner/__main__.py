@@ -36,6 +36,7 @@ from peer.home.storage.paths import read_identity
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import get_drive
 
 _LOCK_ATTEMPTS = 100  # Other commands hold the lock briefly to test it.
 _LOCK_RETRY_MS = 20
@@ -92,10 +93,10 @@ def _select_class(peer: LocalPeer) -> type[RunningTurn]:
 
 
 def _send_copies(peer: LocalPeer) -> None:
-    """Publish the turn's results at once, unless that would cost a push of its own."""
+    """Publish the turn's results at once, unless that is slow and better left to a tick."""
     from peer.agents.replication.send import send_copies
 
-    if not get_batching(peer.share).is_rate_limited:
+    if not (get_batching(peer.share).is_rate_limited or get_drive(peer.raw_share)):
         with suppress(SomaError):  # It is recorded, and the next tick tries again.
             send_copies(replace(peer, raw_share=start_watchdog(peer.raw_share, peer.clock)))
 

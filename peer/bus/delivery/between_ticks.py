@@ -12,6 +12,7 @@ from peer.bus.delivery.send import publish_feed
 from peer.bus.delivery.tick_lock import LOCK_RETRY_MS, SHARE_TIMEOUT_MS, run_with_tick_lock
 from peer.bus.delivery.write_heartbeat import publish_between_ticks, publish_current_heartbeat
 from peer.bus.delivery.write_receipts import write_due_receipts
+from peer.bus.drive.prefetch import prefetch_for_receiving
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
@@ -22,6 +23,7 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import share_reads
 
 _PUSH_LOCK_TIMEOUT_MS = 10_000
 
@@ -89,10 +91,12 @@ def refresh_heartbeats(peer: LocalPeer) -> None:
 
 def _read_heartbeats(peer: LocalPeer) -> bool:
     key_state.require_not_paused(peer)
-    refresh.refresh_documents(peer)
-    if get_authorization(peer).member is None:
-        return False
-    report = TickReport(peer.name)
-    if updated_peers := read_member_heartbeats(peer, get_authorization(peer), report):
-        receive_pages(peer, get_authorization(peer), report, updated_peers, None)
+    with share_reads(peer.raw_share):
+        prefetch_for_receiving(peer)
+        refresh.refresh_documents(peer)
+        if get_authorization(peer).member is None:
+            return False
+        report = TickReport(peer.name)
+        if updated_peers := read_member_heartbeats(peer, get_authorization(peer), report):
+            receive_pages(peer, get_authorization(peer), report, updated_peers, None)
     return True

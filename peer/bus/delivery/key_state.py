@@ -205,8 +205,11 @@ def end_restore_pause(home: Home, now_ms: int) -> None:
         home.problems.resolve("paused", now_ms)
 
 
-def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
+def detect_clone_in_heartbeat(peer: LocalPeer) -> bool:
     """Pause the peer if its published heartbeat was signed by another copy of this home.
+
+    Returns:
+        Whether the shared folder has exactly the heartbeat that this home signed last.
 
     Raises:
         HumanNeededError: A clone was detected.
@@ -215,9 +218,14 @@ def detect_clone_in_heartbeat(peer: LocalPeer) -> None:
     try:
         data = peer.share.read(path, limits.document_bytes_max)
     except NOT_A_DOCUMENT_ERRORS:
-        return
+        return False
     if data == peer.home.state.get(state_keys.HEARTBEAT):
-        return
+        return True
+    _check_foreign_heartbeat(peer, data)
+    return False
+
+
+def _check_foreign_heartbeat(peer: LocalPeer, data: bytes) -> None:
     from soma_protocol.peer_documents import verify_heartbeat
 
     try:

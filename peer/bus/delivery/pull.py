@@ -8,6 +8,7 @@ author may have rewritten, and of unannounced pages. Deferred work is reported.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from peer.bus.delivery.store_pages import PageFile, PageResult, PendingPage
 from peer.bus.delivery.verify_pages import accept_page, reject_undecryptable_page
@@ -20,6 +21,7 @@ from soma_protocol.errors import ShareError, UndecryptableError
 from soma_protocol.page import ALL
 from soma_protocol.records import NamedTuple
 from soma_registry import outbox
+from soma_registry.drive.access import iter_prefetched
 from soma_registry.layout import PageName
 
 # These limits apply to one outbox in one tick. A read is wasted if it yields no new page.
@@ -82,7 +84,9 @@ def pull_outbox(
     erased_before = peer.home.erasures.get_erased_hashes(peer.full_address(author))
     for batch in batches:
         wasted_reads = 0
-        for name in batch.pages:
+        for name in iter_prefetched(
+            peer.raw_share, batch.pages, partial(outbox.page_path, recipient)
+        ):
             if (
                 wasted_reads >= batch.max_wasted_reads
                 or pending_count == MAX_PENDING_PAGES

@@ -45,7 +45,8 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
 from soma_protocol.peer_documents import LIFECYCLES, Heartbeat, verify_heartbeat
 from soma_protocol.records import NamedTuple
-from soma_registry import layout, peer_folder
+from soma_registry import layout, peer_folder, steward_documents
+from soma_registry.drive.access import get_drive
 from soma_registry.interface import content_digest
 
 _get_heads = attrgetter("heads")
@@ -200,9 +201,7 @@ def _fetch_changed_heartbeats(
         None if neighbour is None or _has_key_arrived(peer, neighbour) else neighbour.digest
         for neighbour in previous_rows
     ]
-    results = peer_folder.fetch_heartbeats(
-        peer.share, [member.name for member in members], digests, peer.heartbeat_cache
-    )
+    results = peer_folder.fetch_heartbeats(peer.share, [member.name for member in members], digests)
     return [
         update
         for update in zip(members, results, previous_rows, strict=True)
@@ -394,6 +393,8 @@ def _fetch_announced_documents(
     report: TickReport,
 ) -> None:
     """Fetch the documents that unknown heads name, and record any that are being withheld."""
+    if drive := get_drive(peer.raw_share):  # The listings may be older than the heartbeats.
+        drive.forget(*steward_documents.LISTING_KEYS)
     report.problems += refresh.read_shared_documents(peer, [verified.head for verified in unknown])
     stored_digests = peer.home.documents.get_digests()
     # An announced roster may have been packed in favour of one that has just been read.

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from peer.bus.delivery.cleanup import remove_junk_files
 from peer.bus.delivery.download import download_attachments
@@ -37,6 +38,7 @@ from soma_protocol.errors import (
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Page, verify_page
 from soma_registry import inbox, layout, outbox
+from soma_registry.drive.access import iter_prefetched, prefetch
 from soma_registry.layout import PageName
 
 MAX_INBOX_MS = 120_000  # Per tick, so that other work is not starved.
@@ -69,7 +71,18 @@ def receive_pages(
         The inbox files that are no longer needed. Pass them to `delete_inbox_pages`.
     """
     pending: list[PendingPage] = []
-    done = _read_inbox(peer, authorization, report, pending, is_ignored)
+    done = read_inbox(peer, authorization, report, pending, is_ignored)
+    return done + read_outboxes(peer, authorization, report, updated_peers, pending)
+
+
+def read_outboxes(
+    peer: LocalPeer,
+    authorization: Authorization,
+    report: TickReport,
+    updated_peers: list[str],
+    pending: list[PendingPage],
+) -> list[PageName]:
+    """Do the second half of `receive_pages`: read the announced pages, and fetch attachments."""
     for neighbour in peer.home.neighbours.all().values():
         if (
             neighbour.has_mail
@@ -82,10 +95,11 @@ def receive_pages(
     if not get_worker_pool(peer.name):  # A pool worker lacks the key to the feeds.
         _read_feeds(peer, authorization, report)
         _read_departed_feeds(peer, authorization, report)
-    for message in download_attachments(peer, pending, report):
-        if _read_completed_page(peer, authorization, report, message.page_file):
-            done.append(message.page_file.name)
-    return done
+    return [
+        message.page_file.name
+        for message in download_attachments(peer, pending, report)
+        if _read_completed_page(peer, authorization, report, message.page_file)
+    ]
 
 
 def _read_completed_page(
@@ -106,7 +120,10 @@ def _read_feeds(peer: LocalPeer, authorization: Authorization, report: TickRepor
     """Read every feed that has new pages or could not be read completely last time."""
     state = peer.home.state
     unread = state.list_suffixes(state_keys.UNREAD_FEED)
-    for author in sorted({*peer.home.received.list_feeds_ahead(), *unread}):
+    authors = sorted({*peer.home.received.list_feeds_ahead(), *unread})
+    names = authorization.active_members.intersection(map(peer.short_name, authors))
+    prefetch(peer.raw_share, (f"{layout.feed_folder(name)}/" for name in names))
+    for author in authors:
         if authorization.find_member(peer.short_name(author)) is None or not peer.should_continue():
             continue
         complete = pull_outbox(peer, authorization, report, peer.short_name(author), None, [])
@@ -174,14 +191,17 @@ def _schedule_receipt(peer: LocalPeer, author: str) -> None:
         peer.home.received.schedule_receipt(peer.full_address(author))
 
 
-def _read_inbox(
+def read_inbox(
     peer: LocalPeer,
     authorization: Authorization,
     report: TickReport,
     pending: list[PendingPage],
-    is_ignored: Callable[[str], bool] | None,
+    is_ignored: Callable[[str], bool] | None = None,
 ) -> list[PageName]:
-    """Read the inbox within the tick's time limit, and return the files that can be deleted."""
+    """Read the inbox within the tick's time limit, and return the files that can be deleted.
+
+    The pages that wait for attachments are added to `pending`, for `read_outboxes`.
+    """
     listing = inbox.list_inbox(peer.share, peer.name)
     if listing.deferred_count:
         listing = inbox.list_inbox(
@@ -196,7 +216,8 @@ def _read_inbox(
     read_count = 0
     pending_counts = Counter[str]()  # The pages waiting for attachments, by author.
     prefetched: dict[PageName, PrefetchedPage] = {}
-    for index, name in enumerate(listing.pages):
+    names = iter_prefetched(peer.raw_share, listing.pages, partial(inbox.page_path, peer.name))
+    for index, name in enumerate(names):
         if peer.clock.monotonic_ms() - started_ms >= MAX_INBOX_MS or not peer.should_continue():
             break
         if pending_counts[name.author] == MAX_PENDING_PAGES:

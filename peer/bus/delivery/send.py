@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from peer.bus.delivery import agent_keys, key_state
 from peer.bus.delivery.read_receipts import is_acknowledged, read_receipt
+from peer.bus.drive.handoff import hand_off_page
 from peer.home.encryption import keyring
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -210,7 +211,9 @@ def send_to_member(peer: LocalPeer, audience: str) -> int:
     return write_pages(peer, recipient, window, listing).pages
 
 
-def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
+def sync_recipient_state(
+    peer: LocalPeer, audience: str, *, with_receipt: bool = True
+) -> InboxListing | None:
     """Apply a recipient's receipt and list its inbox, before signing anything for it.
 
     Both are checked for signs that another copy of this home (a clone) is running.
@@ -218,6 +221,7 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
     Args:
         peer: The local peer.
         audience: The recipient's full address.
+        with_receipt: False leaves the receipt to the next tick.
 
     Returns:
         The sizes of the local peer's pages in the inbox, or None if the inbox is unusable and the
@@ -227,7 +231,8 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
         HumanNeededError: Another copy of this home has written to the recipient.
     """
     recipient = peer.short_name(audience)
-    read_receipt(peer, recipient)
+    if with_receipt:
+        read_receipt(peer, recipient)
     _follow_key_change(peer, audience)
     agent_keys.record_holder(peer, audience)
     own_listing = outbox.list_own_pages(
@@ -375,8 +380,10 @@ def _write_to_outbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
 
 def _push_to_inbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     """Write a page to the recipient's inbox, and return False if the inbox is unusable."""
+    name = get_page_name(peer, page)
     try:
-        inbox.deliver_page(peer.share, recipient, get_page_name(peer, page), page.data)
+        hand_off_page(peer, recipient, inbox.page_path(recipient, name), page.data)
+        inbox.deliver_page(peer.share, recipient, name, page.data)
     except ShareDeniedError, MissingError, SpecialFileError:
         return False
     return True

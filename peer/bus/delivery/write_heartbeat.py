@@ -162,8 +162,6 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
                 state_keys.HEARTBEAT_PRIVATE_FIELDS: private_fields,
             }
         )
-    if peer.heartbeat_cache is not None:
-        peer.heartbeat_cache.discard(peer.name)
     peer_folder.write_heartbeat(peer.share, peer.name, data)
 
     def record_outcome(is_durable: bool) -> None:

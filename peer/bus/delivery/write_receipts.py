@@ -6,7 +6,7 @@ that this home did not write proves that a clone exists.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
@@ -30,6 +30,7 @@ from soma_protocol.peer_documents import (
 from soma_protocol.records import replace
 from soma_registry import layout, peer_folder
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import prefetch
 from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
@@ -37,22 +38,24 @@ if TYPE_CHECKING:
     from peer.home.tick_report import TickReport
 
 
-def audit_own_receipt(peer: LocalPeer, names: Sequence[str]) -> None:
+def select_audited_author(peer: LocalPeer, tick: int) -> str:
+    """Return the member whose receipt a tick checks, in rotation, or "" if there is no other."""
+    authorization = get_authorization(peer)
+    names = (*authorization.other_members, *authorization.mailboxes)
+    return names[tick % len(names)] if names else ""
+
+
+def audit_own_receipt(peer: LocalPeer) -> None:
     """Check one published receipt per tick, and schedule a rewrite if it changed (RCPT-12).
 
     The receipt may also be the last evidence of a database instance (epoch) that this home lost
     (EPOCH-2).
 
-    Args:
-        peer: The local peer.
-        names: The short names of the members whose receipts are checked in rotation.
-
     Raises:
         HumanNeededError: The receipt was written by another copy of this home.
     """
-    if not names:
+    if not (name := select_audited_author(peer, peer.home.state.get(state_keys.TICK))):
         return
-    name = names[peer.home.state.get(state_keys.TICK) % len(names)]
     author = peer.full_address(name)
     written_digest = peer.home.received.get_receipt_digest(author)
     data = peer_folder.try_read_receipt(peer.share, peer.name, peer.identity.cluster, name)
@@ -64,8 +67,16 @@ def audit_own_receipt(peer: LocalPeer, names: Sequence[str]) -> None:
             peer.home.received.schedule_receipt(author)
 
 
+def iter_due_receipt_paths(peer: LocalPeer) -> Iterator[str]:
+    """Yield the paths of the receipts that `write_due_receipts` will read and replace."""
+    for name in map(peer.short_name, peer.home.received.list_due_receipts()):
+        if "@" not in name:
+            yield layout.receipt_path(peer.name, peer.identity.cluster, name)
+
+
 def write_due_receipts(peer: LocalPeer, report: TickReport) -> None:
     """Sign and publish a receipt for every author that is due one."""
+    prefetch(peer.raw_share, iter_due_receipt_paths(peer))
     for author in peer.home.received.list_due_receipts():
         name = peer.short_name(author)
         try:

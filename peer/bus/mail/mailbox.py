@@ -25,6 +25,7 @@ from soma_protocol.records import field_names, record
 if TYPE_CHECKING:
     from peer.home.storage.paths import Identity
     from peer.trust.policy import Classifier
+    from soma_registry.interface import Share
 
 POLL_TIMEOUT_S = 2.0
 ALL = "all"
@@ -83,41 +84,48 @@ class PollResult:
     changes: bytes
 
 
-def poll_for_changes(home: Home, identity: Identity) -> PollResult:
+def poll_for_changes(home: Home, identity: Identity, drive: Share | None = None) -> PollResult:
     """Check the shared folder for new mail, waiting at most `POLL_TIMEOUT_S` for a drive.
+
+    Args:
+        home: The peer's database.
+        identity: The peer.
+        drive: The network drive from which the caller will receive, for half of that time.
 
     Raises:
         WrongShareError: The folder belongs to another network.
     """
     from peer.home.shared_folder import call_with_timeout, open_share
     from soma_registry import changes
+    from soma_registry.drive.access import share_reads
 
-    share = open_share(
+    share = drive or open_share(
         identity.share, identity.name, home=get_home_root(os.path.dirname(home.db.path))
     )
     members = [member["name"] for member in Mailbox(home, identity).list_members()]
     feeds = home.received.get_feed_positions()
     documents = home.documents.get_digests()
     try:
-        scan = call_with_timeout(
-            lambda: changes.detect_changes(share, identity.name, members, feeds, documents),
-            POLL_TIMEOUT_S,
-            share=share,
-        )
+        with share_reads(share):
+            scan = call_with_timeout(
+                lambda: changes.detect_changes(share, identity.name, members, feeds, documents),
+                POLL_TIMEOUT_S / 2 if drive else POLL_TIMEOUT_S,
+                share=share,
+            )
     except WrongShareError:
         raise
     except ShareError as error:
         # A git error already names the remote, which may be reachable but refuse the login.
         is_git = is_git_url(identity.share)
         problem = str(error) if is_git else f"cannot reach {identity.share} ({error})"
-        return PollResult(f"{problem}; showing locally stored messages", b"")
+        return PollResult(f"{problem}; showing locally stored messages, which may not be all", b"")
     if scan.marker != home.state.get(state_keys.NETWORK_MARKER):
         from peer.trust.governance.verify_documents import verify_network_marker
 
         verify_network_marker(scan.marker, identity.network, identity.cluster)
-    if scan.change_digest == home.state.get(state_keys.RECEIVED_CHANGES):
+    if scan.digest == home.state.get(state_keys.RECEIVED_CHANGES):
         return PollResult(None, b"")
-    return PollResult(None, scan.change_digest)
+    return PollResult(None, scan.digest)
 
 
 class Mailbox:

@@ -16,7 +16,7 @@ not the charter's rules, which govern the items that leave a home.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
@@ -31,6 +31,8 @@ from peer.bus.delivery.send import (
     write_feed_pages,
     write_pages,
 )
+from peer.bus.drive.handoff import takes_handoffs
+from peer.bus.drive.prefetch import prefetch_for_sending
 from peer.bus.mail.duplicates import begin_send, find_open_alert, get_delivery_state
 from peer.bus.mail.exports import check_recipients, decide_export, describe_audience
 from peer.bus.mail.hooks import MailHooks, SenderFields
@@ -93,6 +95,7 @@ from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 from soma_registry import layout
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import share_reads
 
 if TYPE_CHECKING:
     from peer.bus.mail.assignments import Terms
@@ -333,7 +336,9 @@ def send_items(
     """
     # The hint is printed if a hung shared folder forces the process to exit.
     peer.set_stall_hint("nothing was sent")
-    try:
+    with ExitStack() as stack:
+        stack.callback(peer.set_stall_hint, DEFAULT_STALL_HINT)
+        stack.enter_context(share_reads(peer.raw_share))
         errors: list[ShareError] = []
         reachable = _prepare_to_send(peer, to, errors)
         with peer.home.db.pin_data_version():
@@ -380,8 +385,6 @@ def send_items(
         return _send_composed(
             peer, composed, options, in_transaction, record_ids, reachable=reachable, errors=errors
         )
-    finally:
-        peer.set_stall_hint(DEFAULT_STALL_HINT)
 
 
 def _choose_sender(peer: LocalPeer, depth: int, person: str, *, is_message: bool) -> SenderFields:
@@ -520,6 +523,7 @@ def check_may_send(peer: LocalPeer) -> Authorization:
 def _prepare_to_send(peer: LocalPeer, to: Sequence[str], errors: list[ShareError]) -> bool:
     """Load new steward documents, and return whether the shared folder is needed and available."""
     if not all(is_own_address(peer, name) for name in to):
+        prefetch_for_sending(peer, (name.partition("/")[0] for name in to))
         return refresh_if_reachable(peer, errors)
     from peer.trust.governance.refresh import read_local_documents
 
@@ -653,7 +657,9 @@ def _scan_before_signing(
             return _FolderScan(None)
         if peer.should_skip_poll(audience) and not is_full:
             return _FolderScan({})  # The pages about to be built cannot be in the inbox yet.
-        return _FolderScan(sync_recipient_state(peer, audience))
+        # A peer of this home has no news of a clone, and its receipt is the slowest file to read.
+        with_receipt = is_full or not takes_handoffs(peer, peer.short_name(audience))
+        return _FolderScan(sync_recipient_state(peer, audience, with_receipt=with_receipt))
     except ShareError as error:
         errors.append(error)
         peer.last_polled_ms.pop(audience, None)

@@ -29,7 +29,7 @@ from peer.service.daemon.ipc import SupervisorPipe, open_pipes
 from peer.service.daemon.supervisor import EXIT_RESTART
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.daemon.waiter import EventWaiter
-from peer.service.tick.runner import record_failed_tick, reporting_errors
+from peer.service.tick.recorder import record_failed_tick, reporting_errors
 from soma_protocol.errors import SomaError
 
 

@@ -24,9 +24,10 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.service.daemon.warm_start import WarmStarter
 from peer.service.daemon.watcher import FolderScanner
-from peer.service.tick.agents import share_heartbeats
+from peer.service.tick.prefetch import prefetch_for_tick
 from peer.service.tick.runner import run_monitored_tick
-from soma_protocol.errors import ShareError, SomaError
+from peer.service.tick.tidying import Tidying
+from soma_protocol.errors import HomeError, ShareError, SomaError
 
 if TYPE_CHECKING:
     from peer.agents.connections.mailbox.watches import MailWatch
@@ -49,10 +50,11 @@ def is_tick_requested(peer: LocalPeer) -> bool:
 class HostedAgents:
     """The open agents of one host, and the reasons to tick them."""
 
-    def __init__(self, host: LocalPeer, wake: Callable[[], None]) -> None:
+    def __init__(self, host: LocalPeer, wake: Callable[[], None], tidying: Tidying) -> None:
         """Open no agent yet. Another thread calls `wake` when `tick_due` has work."""
         self._host = host
         self._wake = wake
+        self._tidying = tidying
         self._mail_watches: dict[tuple[str, Routine], MailWatch] = {}
         self._notified = SimpleQueue[str]()  # The directories of the agents that have new mail.
         self._agents: dict[str, _Agent] = {}  # By identity directory.
@@ -68,6 +70,12 @@ class HostedAgents:
     def folders(self) -> set[str]:
         """The folders from which the agents receive mail."""
         return {folder for agent in self._agents.values() for folder in agent.scanner.folders}
+
+    def prefetch(self) -> None:
+        """Start the listings of `scan` together."""
+        for agent in self._agents.values():
+            with suppress(HomeError):  # Its tick reports a damaged agent.
+                agent.scanner.prefetch()
 
     def scan(self) -> None:
         """Note the agents for which a file has arrived. Raise `ShareError` during an outage."""
@@ -86,8 +94,11 @@ class HostedAgents:
         """Have `tick_due` tick every agent."""
         self._due.update(self._agents)
 
-    def tick_due(self) -> bool:
+    def tick_due(self, snapshot_ms: int | None = None) -> bool:
         """Tick the agents that need it, and return whether there were any.
+
+        Args:
+            snapshot_ms: The Unix time at which the snapshot began that the ticks share, if any.
 
         Raises:
             ShareError: The shared folder cannot be used.
@@ -99,21 +110,23 @@ class HostedAgents:
         while not self._notified.empty():
             self._due.add(self._notified.get())
         due = sorted(self._due & self._agents.keys())
-        # The round begins only now, so that it sees the heartbeats that made these agents due.
-        with share_heartbeats(self._host, [self._agents[folder].peer for folder in due]):
-            for folder in due:
-                if self._host.should_continue():
-                    self._tick(folder)
+        for folder in due:
+            with suppress(SomaError):  # Its tick reports a damaged agent.
+                prefetch_for_tick(self._agents[folder].peer)
+        for folder in due:
+            if self._host.should_continue():
+                self._tick(folder)
+            requested_ms = self._agents[folder].peer.home.state.get(state_keys.TICK_REQUESTED_AT)
+            if snapshot_ms and snapshot_ms < requested_ms <= self._host.clock.wall_ms():
+                self._due.add(folder)  # The tick may have used reads from before the request.
         return bool(due)
 
     def _tick(self, folder: str) -> None:
         agent = self._agents[folder]
         agent.peer.next_tick_ms = self._host.next_tick_ms
         try:
-            if is_tick_requested(agent.peer):  # The request may be newer than the round's reads.
-                agent.peer.heartbeat_cache = None
             agent.scanner.has_new_files()  # Files that arrive during the tick then count as new.
-            if run_monitored_tick(agent.peer).state == "busy":
+            if run_monitored_tick(agent.peer, tidying=self._tidying).state == "busy":
                 self._deferred.add(folder)
             agent.scanner.select_folders()
             agent.peer.home.db.release_memory()
@@ -130,7 +143,7 @@ class HostedAgents:
         folders = list_agent_folders(self._host.folder)
         for folder, agent in list(self._agents.items()):
             if folder not in folders or agent.peer.is_outdated():
-                self._agents.pop(folder).peer.home.close()
+                self._close_agent(folder)
                 self._watch_mail({key for key in self._mail_watches if key[0] != folder})
         feed_heads: list[object] = [self._host.home.sent.get_feed_head()] if folders else []
         watchers: list[tuple[str, str]] = []  # A routine's folder, and the agent's directory.
@@ -139,7 +152,7 @@ class HostedAgents:
             with suppress(SomaError):  # `peer status` reports a damaged agent.
                 peer, scanner = self._agents.get(folder) or self._open(folder)
                 if not is_active_agent(peer):
-                    self._agents.pop(folder).peer.home.close()
+                    self._close_agent(folder)
                     continue
                 feed_heads.append(peer.home.sent.get_feed_head())
                 routines = peer.home[RoutineStore].list_checked()
@@ -192,6 +205,10 @@ class HostedAgents:
         self._agents[folder] = _Agent(peer, FolderScanner(peer))
         self._due.add(folder)
         return self._agents[folder]
+
+    def _close_agent(self, folder: str) -> None:
+        self._tidying.finish()
+        self._agents.pop(folder).peer.home.close()
 
     def close(self) -> None:
         """Close the agents' databases, end the prepared process, and stop watching folders."""

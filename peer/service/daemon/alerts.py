@@ -24,9 +24,10 @@ from soma_protocol.errors import MissingError, ShareError
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL
 from soma_registry import layout, outbox
+from soma_registry.drive.access import prefetch
 from soma_registry.layout import PageName
 
-_MIN_INTERVAL_MS = 25_000  # Just below the interval of the daemon's slowest periodic scan.
+_MIN_INTERVAL_MS = 30_000  # The interval of the daemon's slowest periodic scan.
 _INTERVAL_PER_NEIGHBOUR_MS = 1_000
 _SPEEDUP = 12  # A bridge or a waiting asker scans this many times as often.
 _MAX_PAGES_PER_FEED = 16  # In one scan.
@@ -80,7 +81,8 @@ class AlertScanner:
         interval_ms = max(_MIN_INTERVAL_MS, _INTERVAL_PER_NEIGHBOUR_MS * len(neighbours))
         is_eager = self._is_bridge or self.awaits_result
         interval_ms //= _SPEEDUP if is_eager else 1
-        if peer.clock.monotonic_ms() - self._scanned_ms < interval_ms:
+        # Periods have fixed bounds, so that all peers of a machine share the reads of one scan.
+        if peer.clock.monotonic_ms() // interval_ms == self._scanned_ms // interval_ms:
             return False
         self._scanned_ms = peer.clock.monotonic_ms()
         for author, epoch8, _, seq in peer.home.received.list_stream_positions(ALL):
@@ -89,6 +91,9 @@ class AlertScanner:
         written = self._tracker.take_written_folders() if self._tracker else None
         for folder in list(self._idle_epochs) if written is None else written:
             self._idle_epochs.pop(folder, None)
+        streams = [(row.name, row.epoch[:8]) for row in neighbours]
+        next_pages = (PageName(*each, self._last_seqs.get(each, 0) + 1) for each in streams)
+        prefetch(peer.raw_share, (outbox.page_path(None, page) for page in next_pages))
         names = [other.name for other in neighbours if self._scan_feed(other.name, other.epoch[:8])]
         for name in names:  # The author's heartbeat may not announce the page yet.
             with peer.home.transaction(durable=False):

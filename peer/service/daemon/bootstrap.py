@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare, watch_stream
 from peer.home.storage.location import get_storage_type
 from peer.home.storage.paths import is_git_url, is_nats_url, is_url
-from peer.platform.drives import is_network_filesystem
+from peer.platform.drives import is_remote_filesystem
 from peer.service.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import (
@@ -18,7 +17,7 @@ from peer.service.daemon.watcher import (
     NullNotifier,
     describe_polling_fallback,
 )
-from peer.service.tick.runner import record_hang
+from peer.service.tick.recorder import recording_hang
 
 MIN_NETWORK_POLL_S = 2  # On CIFS and NFS, an earlier read may return stale data.
 
@@ -42,12 +41,8 @@ def run_daemon(
     Returns:
         True if the identity's files changed and the caller must reopen the peer.
     """
-    previous_handler = share.on_fatal_stall
-    share.on_fatal_stall = partial(record_hang, peer)
-    try:
+    with recording_hang(peer):
         return _run_loop(peer, share, waiter, should_stop, emit)
-    finally:
-        share.on_fatal_stall = previous_handler
 
 
 def _run_loop(
@@ -59,7 +54,7 @@ def _run_loop(
 ) -> bool:
     root = peer.identity.share
     drive = share.run_operation("inspect", "", lambda: get_storage_type(root))
-    is_remote = is_url(root) or is_network_filesystem(drive) or drive.partition(".")[0] == "fuse"
+    is_remote = is_url(root) or is_remote_filesystem(drive)
     poll_ms = max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if is_remote else 1) * 1000
     watch_mode: str = "polling" if is_git_url(root) else peer.settings.run.watch
     if watch_mode == "auto":  # A network drive does not report the changes of other machines.

@@ -30,9 +30,12 @@ from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.service.hooks import Pace, ServiceHooks
 from peer.service.tick.channels import should_start_resident
-from peer.service.tick.runner import record_failed_tick, run_monitored_tick
+from peer.service.tick.recorder import record_failed_tick
+from peer.service.tick.runner import run_monitored_tick
+from peer.service.tick.tidying import Tidying
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
+from soma_registry.drive.access import get_drive, share_reads
 
 EmitEvent = Callable[..., None]
 _MIN_CHAT_RESTART_MS = 2_000  # Between the ticks that restart the chat's process.
@@ -87,7 +90,8 @@ class DaemonLoop:
         self._emit = emit
         self._polling_reason: str | None = None  # Set if change notifications have failed.
         self._scanner = FolderScanner(peer, notifier if isinstance(notifier, FeedTracker) else None)
-        self._agents = HostedAgents(peer, waiter.wake)
+        self._tidying = Tidying(waiter.wake)
+        self._agents = HostedAgents(peer, waiter.wake, self._tidying)
         self._bridges = HostedBridges(peer)
         self._unsent = UnsentMonitor(peer.home.db)
         self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
@@ -105,6 +109,7 @@ class DaemonLoop:
         self._last_tick_ms = 0
         self._paces: list[Pace] = []
         self._scans_often = False
+        self._is_woken = False
 
     def run(self) -> bool:
         """Run ticks until a stop is requested or the identity's files change.
@@ -114,7 +119,7 @@ class DaemonLoop:
         """
         self._peer.is_resident = True
         try:
-            with listen_for_wakeups(self._peer.folder, self._wake):
+            with listen_for_wakeups(self._peer.folder, self._wake), self._tidying:
                 return self._run_ticks()
         finally:
             self._peer.is_resident = False
@@ -124,24 +129,45 @@ class DaemonLoop:
     def _wake(self) -> None:
         self._agents.request_poll()
         self.change_notified = True  # A network drive may report no change at all.
+        self._is_woken = True
         self._waiter.wake()
 
     def _run_ticks(self) -> bool:
         reason: str | None = "start"
         if self._peer.home.problems.get_outage():  # A previous process has recorded it.
             self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
-        while not self._should_stop():
-            if self._peer.is_outdated():
-                return True
-            if reason is not None:
-                self._tick(reason)
-            if not self._outage_backoff_ms:
-                self._bridges.tick_due()
-            has_ticked = self._tick_agents() or reason is not None
+        is_outdated = False
+        while not (self._should_stop() or (is_outdated := self._peer.is_outdated())):
+            self._tidy_up(self._tidying.settle)
+            self._end_rest_if_woken()
+            snapshot_ms = self._peer.clock.wall_ms() if get_drive(self._peer.raw_share) else None
+            with share_reads(self._peer.raw_share):
+                if reason := reason or self._get_tick_reason():
+                    self._tick(reason)
+                if not self._outage_backoff_ms:
+                    self._bridges.tick_due()
+                has_ticked = self._tick_agents(snapshot_ms) or reason is not None
             if not has_ticked and (wait_ms := self._get_wait_ms()) > 0:
                 self._waiter.wait(wait_ms)
-            reason = self._get_tick_reason()
-        return False
+            reason = None
+        self._tidy_up(self._tidying.finish)
+        return is_outdated
+
+    def _end_rest_if_woken(self) -> None:
+        """Serve this machine's processes at once on a network drive, where a tick mostly waits.
+
+        The rests are for floods of files, and a file cannot send a wakeup.
+        """
+        is_woken, self._is_woken = self._is_woken, False
+        is_resting = not (self._outage_backoff_ms or self._deferred_reason)
+        if is_woken and is_resting and get_drive(self._peer.raw_share):
+            self._cooldown_until_ms = self._earliest_scan_ms = 0
+
+    def _tidy_up(self, complete_ticks: Callable[[], None]) -> None:
+        try:
+            complete_ticks()
+        except ShareError as error:
+            self._handle_outage(error)
 
     @property
     def scan_interval_ms(self) -> int:
@@ -259,11 +285,13 @@ class DaemonLoop:
         self.change_notified = False
         started_ms = self._now_ms()
         self._refresh_watches()
+        self._scanner.prefetch()
+        self._agents.prefetch()
         has_new_files = self._scanner.has_new_files()
         self._agents.scan()
         pause_ms = 4 * (self._now_ms() - started_ms)
         self._earliest_scan_ms = self._now_ms() + max(MIN_SCAN_INTERVAL_MS, pause_ms)
-        self._next_scan_ms = self._now_ms() + max(self.scan_interval_ms, pause_ms)
+        self._next_scan_ms = self._now_ms() + self.scan_interval_ms + pause_ms
         return has_new_files
 
     def _refresh_watches(self) -> None:
@@ -289,7 +317,7 @@ class DaemonLoop:
                 # Take a baseline, so that files arriving during the tick count as new.
                 self._scanner.has_new_files()
             has_started = True
-            report = run_monitored_tick(peer, is_retry=is_retry)
+            report = run_monitored_tick(peer, is_retry=is_retry, tidying=self._tidying)
         except ShareError as error:
             self._handle_outage(error, is_reported=has_started and not is_retry)
             return
@@ -308,7 +336,11 @@ class DaemonLoop:
         self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms
         self._paces = [hooks.get_pace(peer) for hooks in list_hooks(ServiceHooks)]
-        self._scans_often = any(pace.expects_work for pace in self._paces) and _may_scan_often(peer)
+        self._scans_often = _may_scan_often(peer) and any(
+            # On a network drive, the mere chance of a task is not worth twice the requests.
+            pace.is_busy if get_drive(peer.raw_share) else pace.expects_work
+            for pace in self._paces
+        )
         self._outage_backoff_ms = 0
         self._scanner.select_folders()
         self._refresh_watches()
@@ -316,13 +348,13 @@ class DaemonLoop:
         self.change_notified = True  # Files may have arrived during the tick.
         self._emit_tick(report, reason, wall_ms, duration_ms)
 
-    def _tick_agents(self) -> bool:
+    def _tick_agents(self, snapshot_ms: int | None) -> bool:
         """Tick the hosted agents that need it, and return whether there were any."""
         if self._outage_backoff_ms or self._should_stop():
             return False
         started_ms = self._now_ms()
         try:
-            if not self._agents.tick_due():
+            if not self._agents.tick_due(snapshot_ms):
                 return False
             self._refresh_watches()
         except ShareError as error:

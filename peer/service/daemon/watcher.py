@@ -19,9 +19,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from peer.home.local_peer import LocalPeer
 from peer.service.daemon.alerts import AlertScanner, FeedTracker
+from peer.service.tick.prefetch import prefetch_if_handed_mail
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import prefetch
 
 if TYPE_CHECKING:
     from watchdog.observers.api import ObservedWatch
@@ -74,6 +76,11 @@ class FolderScanner:
                     neighbour.name
                 )
 
+    def prefetch(self) -> None:
+        """Start the listings of `has_new_files`, inside a snapshot of a network drive."""
+        prefetch(self._peer.raw_share, (f"{folder}/" for folder in self.folders))
+        prefetch_if_handed_mail(self._peer)
+
     def has_new_files(self) -> bool:
         """Return whether a file in the selected folders, or a critical alert, is new.
 
@@ -82,6 +89,7 @@ class FolderScanner:
         """
         previous = self._known
         with get_batching(self._peer.share).snapshot(allow_cached=True):
+            self.prefetch()
             self._known = {folder: self._list_names(folder) for folder in self.folders}
             has_alert = self._alerts.flag_urgent_feeds()
         return has_alert or any(

@@ -2,14 +2,14 @@
 
 An agent is ticked if anything has arrived or is due for it. The idle ones only have to write their
 heartbeats, and take turns at that, so that a job costs about the same however many there are. They
-announce a correspondingly longer interval. The host and its agents read each heartbeat once between
-them.
+announce a correspondingly longer interval. On a network drive, the host and its agents read each
+file once between them, and write their heartbeats together.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.agents.runner.launcher import end_dead_turn, is_idle
@@ -18,17 +18,20 @@ from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.tick_report import TickReport
+from peer.service.tick.prefetch import prefetch_for_tick
 from peer.service.tick.runner import (
     IDLE_AGENTS_PER_TICK,
     announce_next_tick,
     run_monitored_tick,
     stretch_interval_ms,
 )
-from peer.trust.governance.authorization import get_authorization
+from peer.service.tick.tidying import Tidying
+from peer.trust.governance.authorization import get_authorization, get_known_paths
 from soma_protocol.errors import ShareError, SomaError
+from soma_registry import inbox
 from soma_registry.batch import get_batching
 from soma_registry.changes import detect_changes
-from soma_registry.heartbeat_cache import HeartbeatCache
+from soma_registry.drive.access import get_drive, share_reads
 
 
 def tick_agent(peer: LocalPeer) -> TickReport:
@@ -37,59 +40,85 @@ def tick_agent(peer: LocalPeer) -> TickReport:
     return run_monitored_tick(peer)
 
 
-@contextmanager
-def share_heartbeats(host: LocalPeer, agents: Iterable[LocalPeer] = ()) -> Iterator[None]:
-    """Let a host and some of its agents read each heartbeat once for all ticks in the block.
+def tick_with_agents(host: LocalPeer) -> TickReport:
+    """Tick a peer, its agents that have work, and some of the idle ones.
 
-    A nested block adds its agents to the round of the outer one.
-    """
-    cache = host.heartbeat_cache or HeartbeatCache(host.clock.monotonic_ms)
-    joining = [peer for peer in (host, *agents) if peer.heartbeat_cache is None]
-    for peer in joining:
-        peer.heartbeat_cache = cache
-    try:
-        yield
-    finally:
-        for peer in joining:
-            peer.heartbeat_cache = None
-
-
-def tick_agents(
-    host: LocalPeer, report: TickReport, max_idle_ticks: int = IDLE_AGENTS_PER_TICK
-) -> None:
-    """Tick a peer's agents that have work, and some of the idle ones.
-
-    Args:
-        host: The peer.
-        report: Gets the report of each agent in `linked`, and their errors in `problems`.
-        max_idle_ticks: How many of those whose last ticks are the oldest are ticked in any case.
+    Returns:
+        The peer's report, with those of the agents in `linked`, and their errors in `problems`.
 
     Raises:
         ShareError: The shared folder cannot be used.
     """
-    with ExitStack() as stack:
-        agents = []
-        for folder in list_agent_folders(host.folder):
-            with _report_error(report):
-                agent = open_hosted_agent(host, folder)
-                stack.enter_context(closing(agent.home))
-                if is_active_agent(agent):
-                    agents.append((folder, agent))
-                else:
-                    end_dead_turn(agent)  # It has no more ticks that would clean up its directory.
-        agents.sort(key=lambda entry: entry[1].home.state.get(state_keys.LAST_TICK_AT))
-        stack.enter_context(share_heartbeats(host, [agent for _, agent in agents]))
-        for position, (folder, agent) in enumerate(agents):
-            with _report_error(report):
-                with agent.home.db.pin_data_version(), host.home.db.pin_data_version():
-                    is_due = position < max_idle_ticks or _has_work(agent, host)
-                if is_due:
-                    agent.next_tick_ms = stretch_interval_ms(host.next_tick_ms, len(agents))
-                    report.linked[folder] = run_monitored_tick(agent)
-                    if report.linked[folder].state == "paused":  # It may have learned of a move.
-                        end_dead_turn(agent)
-                else:
-                    report.linked[folder] = _build_idle_report(agent)
+    with ExitStack() as homes, share_reads(host.raw_share), Tidying() as tidying:
+        if get_drive(host.raw_share):
+            prefetch_for_tick(host)
+            with ExitStack() as previews:  # The host's tick may add or remove agents.
+                agents = _open_agents(host, TickReport(host.name), previews)
+                _prefetch_for_agents(agents, IDLE_AGENTS_PER_TICK)
+        report = run_monitored_tick(host, tidying=tidying)
+        agents = _open_agents(host, report, homes)
+        _tick_agents(host, agents, report, IDLE_AGENTS_PER_TICK, tidying)
+    return report
+
+
+def tick_unattended_agents(host: LocalPeer) -> None:
+    """Tick a peer's agents that have work, unless its daemon does.
+
+    Raises:
+        ShareError: The shared folder cannot be used.
+    """
+    if not lock.is_held(host.folder, lock.DAEMON_LOCK):
+        report = TickReport(host.name)
+        with ExitStack() as homes, share_reads(host.raw_share), Tidying() as tidying:
+            agents = _open_agents(host, report, homes)
+            _prefetch_for_agents(agents, 0)
+            _tick_agents(host, agents, report, 0, tidying)
+
+
+def _open_agents(host: LocalPeer, report: TickReport, homes: ExitStack) -> list[LocalPeer]:
+    """Open a peer's active agents, beginning with the one whose last tick is the oldest."""
+    agents = []
+    for folder in list_agent_folders(host.folder):
+        with _report_error(report):
+            agent = open_hosted_agent(host, folder)
+            homes.enter_context(closing(agent.home))
+            if is_active_agent(agent):
+                agents.append(agent)
+            else:
+                end_dead_turn(agent)  # It has no more ticks that would clean up its directory.
+    return sorted(agents, key=lambda agent: agent.home.state.get(state_keys.LAST_TICK_AT))
+
+
+def _prefetch_for_agents(agents: list[LocalPeer], certain_count: int) -> None:
+    """Start the reads of the first agents' ticks, and those that show if the others have work."""
+    for position, agent in enumerate(agents):
+        with suppress(SomaError):  # Its tick reports a damaged agent.
+            if position < certain_count:
+                prefetch_for_tick(agent)
+            else:
+                inbox.prefetch_pages(agent.raw_share, agent.name)
+
+
+def _tick_agents(
+    host: LocalPeer,
+    agents: list[LocalPeer],
+    report: TickReport,
+    certain_count: int,
+    tidying: Tidying,
+) -> None:
+    """Tick the first `certain_count` agents, and the others if they have work."""
+    for position, agent in enumerate(agents):
+        assert agent.folder is not None
+        with _report_error(report):
+            with agent.home.db.pin_data_version(), host.home.db.pin_data_version():
+                is_due = position < certain_count or _has_work(agent, host)
+            if not is_due:
+                report.linked[agent.folder] = _build_idle_report(agent)
+                continue
+            agent.next_tick_ms = stretch_interval_ms(host.next_tick_ms, len(agents))
+            report.linked[agent.folder] = run_monitored_tick(agent, tidying=tidying)
+            if report.linked[agent.folder].state == "paused":  # It may have learned of a move.
+                end_dead_turn(agent)
 
 
 @contextmanager
@@ -119,10 +148,10 @@ def _has_work(agent: LocalPeer, host: LocalPeer) -> bool:
     feeds = home.received.get_feed_positions()
     digests = home.documents.get_digests()
     with get_batching(host.raw_share).snapshot(allow_cached=True):
-        scan = detect_changes(
-            host.raw_share, agent.name, members, feeds, digests, agent.heartbeat_cache
-        )
-    return bool(scan.change_digest)
+        changes = detect_changes(host.raw_share, agent.name, members, feeds, digests)
+    # A member that has joined by a ticket concerns an agent only once it has written something.
+    has_documents = changes.documents and {*changes.documents} - get_known_paths(home)
+    return bool(changes.pages or changes.announcements or has_documents)
 
 
 def _build_idle_report(agent: LocalPeer) -> TickReport:
@@ -130,13 +159,3 @@ def _build_idle_report(agent: LocalPeer) -> TickReport:
     return TickReport(
         agent.name, seq=state.get(state_keys.HEARTBEAT_SEQ), tick=state.get(state_keys.TICK)
     )
-
-
-def tick_unattended_agents(host: LocalPeer) -> None:
-    """Tick a peer's agents that have work, unless its daemon does.
-
-    Raises:
-        ShareError: The shared folder cannot be used.
-    """
-    if not lock.is_held(host.folder, lock.DAEMON_LOCK):
-        tick_agents(host, TickReport(host.name), max_idle_ticks=0)

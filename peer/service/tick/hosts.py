@@ -22,11 +22,9 @@ def tick_peer(peer: LocalPeer) -> TickReport:
     announce_next_tick(peer)
     try:
         if list_agent_folders(peer.folder):
-            from peer.service.tick.agents import share_heartbeats, tick_agents
+            from peer.service.tick.agents import tick_with_agents
 
-            with share_heartbeats(peer):
-                report = run_monitored_tick(peer)
-                tick_agents(peer, report)
+            report = tick_with_agents(peer)
         else:
             report = run_monitored_tick(peer)
         roster = get_authorization(peer).roster

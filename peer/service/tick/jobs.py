@@ -6,7 +6,8 @@ them, so it imports little. The stages are, in order:
 - `processed`: the handlers have processed the received items.
 - `sending`: the last chance to add to this tick's pages and heartbeat.
 - `retention`: once a day, after the core has deleted its old data.
-- `written`: the pages, the receipts and the heartbeat have been written.
+- `written`: the pages, the receipts and the heartbeat have been written. On a network drive, the
+  last two may be on their way until after `ended`; see `peer.service.tick.tidying`.
 - `ended`: the tick lock is free again. Only `peer tick` and `peer run` have this stage, even after
   a tick that failed or did not start. Its jobs have no `authorization`, so they cannot have `acts`.
 """
@@ -30,12 +31,24 @@ from soma_registry.layout import PageName
 Stage = Literal["processed", "sending", "retention", "written", "ended"]
 
 
+class Postponer:
+    """Decides when a tick makes the writes for which nobody waits. This one makes them at once."""
+
+    def release_waiters(self) -> None:
+        """Note that the tick has only writes left, so that a turn or a person could go on."""
+
+    def postpone(self, lane: str, step: Callable[[], None]) -> None:
+        """Run a step that can be repeated. The writes of one lane are made in order."""
+        step()
+
+
 class Tick:
     """The state that the jobs of one tick share.
 
     Attributes:
         is_alone: Whether a bridge's other identities are left unticked.
         is_stopped: Whether the remaining jobs are left to the next tick.
+        postponer: Runs the steps for which nobody waits.
         authorization: The peer's authorization, from the `receive` phase on.
         received_pages: The pages to delete from the inbox, from the `receive` phase on.
     """
@@ -43,7 +56,15 @@ class Tick:
     authorization: Authorization
     received_pages: list[PageName]
 
-    def __init__(self, peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+    def __init__(
+        self,
+        peer: LocalPeer,
+        report: TickReport,
+        *,
+        is_alone: bool,
+        postponer: Postponer | None = None,
+    ) -> None:
+        self.postponer = postponer or Postponer()
         self.peer = peer
         self.report = report
         self.is_alone = is_alone

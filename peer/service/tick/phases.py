@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from peer.agents.replication.machines import exchanges_copies
 from peer.bus.delivery import key_state, pushes
@@ -33,7 +34,8 @@ from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.mail.inbox import InboxStore
 from peer.home.tick_report import TickReport
-from peer.service.tick.jobs import Job, Tick
+from peer.service.tick.jobs import Job, Postponer, Tick
+from peer.service.tick.prefetch import prefetch_for_tick
 from peer.service.tick.question_schedule import is_follow_up_due, update_assignments
 from peer.service.tick.receiving import receive_items
 from peer.service.tick.retention import apply_retention, withdraw_compromised_pages
@@ -58,7 +60,6 @@ from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 
 LinkedTick = Callable[[LocalPeer], TickReport | None]
-_PROBE_INTERVAL_MS = 60_000
 
 
 def _run_tick_alone(peer: LocalPeer) -> TickReport:
@@ -88,7 +89,12 @@ def run_tick(peer: LocalPeer, *, tick_linked: LinkedTick | None = _run_tick_alon
     return report
 
 
-def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick | None) -> None:
+def run_locked_tick(
+    peer: LocalPeer,
+    report: TickReport,
+    tick_linked: LinkedTick | None,
+    postponer: Postponer | None = None,
+) -> None:
     """Run one tick while the caller holds the tick lock.
 
     If an exception is raised, `report` still records the work done before it.
@@ -96,7 +102,8 @@ def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick
     peer.is_ticking = True
     try:
         with get_batching(peer.share).snapshot():
-            _run_phases(peer, report, is_alone=tick_linked is None)
+            prefetch_for_tick(peer)
+            Tick(peer, report, is_alone=tick_linked is None, postponer=postponer).run_jobs(_PHASES)
         if tick_linked is not None and get_authorization(peer).linked_clusters:
             from peer.knowledge.gossip.bridge_tick import complete_bridge_tick
 
@@ -118,10 +125,6 @@ def process_only(peer: LocalPeer) -> None:
 
             key_state.require_not_paused(peer)
             process_items(peer, TickReport(peer.name), lambda: True)
-
-
-def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
-    Tick(peer, report, is_alone=is_alone).run_jobs(_PHASES)
 
 
 def _start_tick(peer: LocalPeer, report: TickReport) -> None:
@@ -172,20 +175,18 @@ def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
     if authorization.withheld_orders:
         return
     _release_folder(peer)
-    key_state.detect_clone_in_heartbeat(peer)
+    is_heartbeat_intact = key_state.detect_clone_in_heartbeat(peer)
     _restore_folders(peer, report)
     key_state.detect_clone_in_feed(peer)
-    audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))
+    audit_own_receipt(peer)
     _queue_receipts_for_new_epoch(peer, authorization)
-    _probe_folder(peer)
+    # A recent heartbeat that reads back shows as much as a test file would.
+    if not (is_heartbeat_intact and peer.since_last_tick_ms <= 2 * peer.next_tick_ms):
+        _probe_folder(peer)
 
 
 def _probe_folder(peer: LocalPeer) -> None:
-    """Check that the shared folder keeps a file. A daemon's burst of ticks does that only once."""
-    now_ms = peer.clock.monotonic_ms()
-    is_in_daemon = peer.is_resident or peer.start_warm is not None
-    if is_in_daemon and now_ms < peer.next_probe_ms:
-        return
+    """Check that the shared folder keeps a file (TICK-5)."""
     probe = canonical.encode_base32(peer.entropy.random_bytes(16)).encode()
     with get_batching(peer.share).batch():  # On a git remote, the write and the removal cancel out.
         is_intact = peer_folder.probe_write(peer.share, peer.name, probe)
@@ -194,7 +195,6 @@ def _probe_folder(peer: LocalPeer) -> None:
             "a test file read back from the shared folder differs from the one written; check "
             "the drive"
         )
-    peer.next_probe_ms = now_ms + _PROBE_INTERVAL_MS
 
 
 def _release_folder(peer: LocalPeer) -> None:
@@ -262,9 +262,7 @@ def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization)
 
 
 def _receive(tick: Tick) -> None:
-    tick.authorization, tick.received_pages = receive_items(
-        tick.peer, tick.report, will_process=True
-    )
+    tick.authorization, tick.received_pages = receive_items(tick.peer, tick.report)
     if tick.report.processed:
         tick.peer.progress(tick.report.processed, tick.report.received, "items processed")
 
@@ -414,15 +412,16 @@ def _write_results(tick: Tick) -> None:
     must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)
     previous_seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
     with get_batching(peer.share).batch():
-        seq = _write_files(tick)
+        _write_files(tick)
+    seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
     pushes.update_deadline(peer, has_pushed=seq != previous_seq)
     report.seq = seq
     if must_truncate and peer.should_continue():
         truncate_history(peer)
 
 
-def _write_files(tick: Tick) -> int:
-    """Write pages, receipts and the heartbeat, and return the latest heartbeat's number."""
+def _write_files(tick: Tick) -> None:
+    """Write pages, and then copies, receipts and the heartbeat."""
     peer, authorization, report = tick.peer, tick.authorization, tick.report
     batching = get_batching(peer.share)
     is_due = (
@@ -430,8 +429,23 @@ def _write_files(tick: Tick) -> int:
         or pushes.has_urgent_receipts(peer, len(tick.received_pages))
         or pushes.is_deadline_reached(peer)
     )
+    tick.postponer.release_waiters()
     if authorization.may_act:
         deliver_pending(peer, report, is_pushing=is_due)
+    if is_agent_home(peer.home) and is_handover_due(peer.home):
+        _acknowledge(tick, is_due=is_due)  # Another machine waits for the final copy.
+    else:
+        tick.postponer.postpone("mail", partial(_acknowledge, tick, is_due=is_due))
+    if authorization.may_act:
+        withdraw_compromised_pages(peer, report)
+        apply_retention(tick)
+    if is_due or batching.has_deferred_writes():
+        tick.postponer.postpone("heartbeat", partial(_announce, tick))
+
+
+def _acknowledge(tick: Tick, *, is_due: bool) -> None:
+    peer, report = tick.peer, tick.report
+    batching = get_batching(peer.share)
     if exchanges_copies(peer):  # Before the receipts, so that acknowledged mail is in the copies.
         is_free = is_due or batching.has_deferred_writes() or not batching.is_rate_limited
         _exchange_copies(peer, report, may_write=is_free)
@@ -439,12 +453,10 @@ def _write_files(tick: Tick) -> int:
         schedule_progress_receipts(peer)
         write_due_receipts(peer, report)
         delete_inbox_pages(peer, tick.received_pages, report)
-    if authorization.may_act:
-        withdraw_compromised_pages(peer, report)
-        apply_retention(tick)
-    if is_due or batching.has_deferred_writes():
-        return publish_current_heartbeat(peer, halted=authorization.halted)
-    return peer.home.state.get(state_keys.HEARTBEAT_SEQ)
+
+
+def _announce(tick: Tick) -> None:
+    publish_current_heartbeat(tick.peer, halted=tick.authorization.halted)
 
 
 def _exchange_copies(peer: LocalPeer, report: TickReport, *, may_write: bool) -> None:

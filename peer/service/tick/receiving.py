@@ -7,9 +7,12 @@ from functools import partial
 from peer.bus.delivery import key_state
 from peer.bus.delivery.read_heartbeats import read_member_heartbeats
 from peer.bus.delivery.read_receipts import read_awaited_receipts
-from peer.bus.delivery.receive import receive_pages
-from peer.bus.delivery.tick_lock import run_with_tick_lock
+from peer.bus.delivery.receive import read_inbox, read_outboxes, receive_pages
+from peer.bus.delivery.store_pages import PendingPage
+from peer.bus.delivery.tick_lock import LOCK_RETRY_MS, SHARE_TIMEOUT_MS, run_with_tick_lock
+from peer.bus.drive.prefetch import prefetch_for_receiving
 from peer.home import lock
+from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.tick_report import TickReport
 from peer.trust.governance import refresh
@@ -20,6 +23,7 @@ from peer.trust.governance.authorization import (
     get_authorization,
 )
 from soma_protocol.messages import InboxUpdate, Note
+from soma_registry.drive.access import share_reads
 from soma_registry.layout import PageName
 
 
@@ -35,13 +39,26 @@ def receive_only(peer: LocalPeer) -> bool:
         HumanNeededError: The peer is paused.
         ShareError: The shared folder failed.
     """
-    with lock.try_acquire_briefly(peer.folder) as acquired:
-        return acquired and _receive_while_locked(peer)
+    for _ in range(SHARE_TIMEOUT_MS // LOCK_RETRY_MS):
+        was_tidying = lock.is_held(peer.folder, lock.TIDY_LOCK)  # That tick receives nothing more.
+        with lock.try_acquire_briefly(peer.folder) as acquired:
+            if acquired:
+                return _receive_while_locked(peer)
+        if not (was_tidying and peer.should_continue()):
+            break
+        sleep_ms(LOCK_RETRY_MS)
+    return False
 
 
 def _receive_while_locked(peer: LocalPeer) -> bool:
     """Do the work of `receive_only` while the caller holds the tick lock."""
     key_state.require_not_paused(peer)
+    with share_reads(peer.raw_share):
+        prefetch_for_receiving(peer)
+        return _receive_from_snapshot(peer)
+
+
+def _receive_from_snapshot(peer: LocalPeer) -> bool:
     refresh.refresh_documents(peer)
     key_state.reload_signing_key(peer)
     # Under its old key the peer is no longer a member and could not receive.
@@ -50,7 +67,12 @@ def _receive_while_locked(peer: LocalPeer) -> bool:
     cache_roster_digest(peer)
     cache_halt_status(peer)
     if get_authorization(peer).member is not None:
-        authorization, _ = receive_items(peer, TickReport(peer.name))
+        # The inbox comes first, because the time may run out among many heartbeats.
+        report, pending = TickReport(peer.name), list[PendingPage]()
+        read_inbox(peer, get_authorization(peer), report, pending)
+        updated_peers = read_member_heartbeats(peer, get_authorization(peer), report)
+        authorization = get_authorization(peer)
+        read_outboxes(peer, authorization, report, updated_peers, pending)
         if peer.home.received.has_unprocessed(InboxUpdate.kind):
             from peer.bus.mail.shared_inbox import apply_received_updates
 
@@ -60,18 +82,14 @@ def _receive_while_locked(peer: LocalPeer) -> bool:
     return peer.should_continue()
 
 
-def receive_items(
-    peer: LocalPeer, report: TickReport, *, will_process: bool = False
-) -> tuple[Authorization, list[PageName]]:
-    """Read heartbeats and pages; return the current authorization and the pages to delete.
+def receive_items(peer: LocalPeer, report: TickReport) -> tuple[Authorization, list[PageName]]:
+    """Read a tick's heartbeats and pages; return the current authorization and the pages to delete.
 
-    With `will_process`, notes, which have no handler, are marked as processed on arrival.
+    Notes, which have no handler, are marked as processed on arrival.
     """
     updated_peers = read_member_heartbeats(peer, get_authorization(peer), report)
     authorization = get_authorization(peer)
-    is_ignored = (
-        partial(_is_unhandled_note, peer) if will_process and authorization.may_act else None
-    )
+    is_ignored = partial(_is_unhandled_note, peer) if authorization.may_act else None
     return authorization, receive_pages(peer, authorization, report, updated_peers, is_ignored)
 
 

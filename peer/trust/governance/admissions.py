@@ -45,10 +45,7 @@ def sync_admissions(peer: LocalPeer) -> None:
     if roster is None or not roster.invitations:
         return
     ticket_keys = [ticket.key for ticket in roster.invitations]
-    stored = {
-        layout.ticket_file_path("admission", entry.ticket, entry.data): entry.data
-        for entry in peer.home.documents.list_admissions(ticket_keys)
-    }
+    stored = _load_admission_files(peer, roster)
     tick = peer.home.state.get(state_keys.TICK)
     paths = ticket_files.list_paths(peer.share, "admission", ticket_keys, tick)
     for path in paths:
@@ -56,10 +53,26 @@ def sync_admissions(peer: LocalPeer) -> None:
             _store_if_new(peer, roster, *file)
     auth = get_authorization(peer)
     if auth.member is not None and not auth.withheld_orders:
-        unaudited = [path for path in paths if path in stored][_AUDITED_ADMISSIONS:]
+        unaudited = {*paths}.difference(select_audited_paths(peer))
         for path in sorted(stored.keys() - unaudited):
             with suppress(MissingError, ShareDeniedError, SpecialFileError):
                 ticket_files.publish_file(peer.share, path, stored[path])
+
+
+def select_audited_paths(peer: LocalPeer) -> list[str]:
+    """Return the paths of the stored admissions whose content this tick checks, in rotation."""
+    roster = get_signed_roster(peer)
+    paths = sorted(_load_admission_files(peer, roster)) if roster and roster.invitations else []
+    start = peer.home.state.get(state_keys.TICK) * _AUDITED_ADMISSIONS % max(len(paths), 1)
+    return [*paths[start:], *paths[:start]][:_AUDITED_ADMISSIONS]
+
+
+def _load_admission_files(peer: LocalPeer, roster: Roster) -> dict[str, bytes]:
+    ticket_keys = [ticket.key for ticket in roster.invitations]
+    return {
+        layout.ticket_file_path("admission", entry.ticket, entry.data): entry.data
+        for entry in peer.home.documents.list_admissions(ticket_keys)
+    }
 
 
 def _read_ticket_file[T](

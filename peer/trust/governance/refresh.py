@@ -14,7 +14,7 @@ loading the validator.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from os.path import join
@@ -65,6 +65,7 @@ from soma_protocol.governance.trust import Trust
 from soma_protocol.records import replace
 from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import iter_prefetched, prefetch, share_reads
 
 if TYPE_CHECKING:
     from soma_protocol.governance.documents import DocumentHead
@@ -94,12 +95,23 @@ def refresh_documents(peer: LocalPeer, *, fail_fast: bool = False) -> list[str]:
         return []
     try:
         problems = read_local_documents(peer)
-        verify_marker(peer, fail_fast=fail_fast)
-        return problems + read_shared_documents(peer)
+        with share_reads(peer.raw_share):
+            prefetch(peer.raw_share, iter_document_keys(peer))
+            verify_marker(peer, fail_fast=fail_fast)
+            return problems + read_shared_documents(peer)
     except BaseException:
         # After any failure, even a simulated crash, the next call must poll again.
         peer.last_polled_ms.pop("stewards")
         raise
+
+
+def iter_document_keys(peer: LocalPeer) -> Iterator[str]:
+    """Yield, for `prefetch`, the keys that `refresh_documents` reads if no document is new."""
+    yield from steward_documents.PREFETCH_KEYS
+    if peer.identity.network in peer.home.documents.get_digests():
+        for stored in list_effective_documents(peer):
+            yield layout.document_path(stored.type, stored.number, stored.hash)
+        yield from admissions.select_audited_paths(peer)
 
 
 def read_local_documents(peer: LocalPeer) -> list[str]:
@@ -284,7 +296,8 @@ def read_shared_documents(peer: LocalPeer, heads: Iterable[DocumentHead] = ()) -
         made_progress = False
         current_trust = trust
         known_paths = authorization.get_known_paths(peer.home)
-        for path in document_scan.order_paths([path for path in paths if path not in known_paths]):
+        unknown = document_scan.order_paths([path for path in paths if path not in known_paths])
+        for path in iter_prefetched(peer.raw_share, unknown, str):
             junk_bytes, file_problems, document = _ingest_file(peer, current_trust, path)
             round_problems += file_problems
             made_progress |= document is not None

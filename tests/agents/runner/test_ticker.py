@@ -14,6 +14,7 @@ from peer.home.clock import SystemClock
 from peer.home.storage import state_keys
 from peer.service.daemon.agents import POLL_INTERVAL_MS, HostedAgents
 from peer.service.tick.runner import AGENT_TICKER
+from peer.service.tick.tidying import Tidying
 from tests.support import homes
 from tests.support.polling import wait_until
 
@@ -61,7 +62,7 @@ def test_service_serves_an_agents_request_for_a_tick_once(make_team) -> None:
     team = make_team(echo=lambda turn: None)
     host = team["core"]
     with (
-        closing(HostedAgents(host, lambda: None)) as agents,
+        closing(HostedAgents(host, lambda: None, Tidying())) as agents,
         lock.try_acquire(host.folder, lock.DAEMON_LOCK),
     ):
 

@@ -20,7 +20,8 @@ from peer.interfaces.views.status import build_status
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.supervisor import DaemonSpec, Supervisor
 from peer.service.tick import phases
-from peer.service.tick.runner import record_hang, run_monitored_tick
+from peer.service.tick.recorder import record_hang
+from peer.service.tick.runner import run_monitored_tick
 from soma_protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness, set_local_time
@@ -79,11 +80,11 @@ def test_read_only_shared_folder_records_one_failure_for_all_retries(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
 
-    def refuse(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+    def refuse(peer: LocalPeer, report: TickReport) -> None:
         raise ShareDeniedError("the shared folder is read-only")
 
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
-    harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_run_phases", refuse)
+    harness.actions[5 * MINUTE_MS] = lambda: monkeypatch.setattr(phases, "_start_tick", refuse)
     harness.run_for(30 * MINUTE_MS)  # This covers the slots at 07:10, 07:20 and 07:30.
     assert len(list_entries(harness.peer, "failure")) == 1
 
@@ -119,7 +120,7 @@ def test_hang_is_logged_even_if_home_is_unavailable(
     def fail_to_open(path: str) -> Any:
         raise HomeError("it is gone")
 
-    monkeypatch.setattr("peer.service.tick.runner.open_home", fail_to_open)
+    monkeypatch.setattr("peer.service.tick.recorder.open_home", fail_to_open)
     simulate_hang(network.peers["core"])
     assert [entry["error"] for entry in list_entries(network.peers["core"], "failure")] == [
         "Stalled"

@@ -74,12 +74,29 @@ def test_failed_folder_write_test_aborts_tick_without_processing_or_declaring_pe
     assert network.processed("scout") == ["core: one"]
 
 
-def test_tick_tests_the_shared_folder_by_writing_reading_and_removing_a_file() -> None:
+def test_tick_writes_a_test_file_only_if_its_last_heartbeat_does_not_read_back() -> None:
     """TICK-5."""
     network = make_network()
-    calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
-    assert [op for op, path in calls if path.endswith("canary")] == ["place", "read", "remove"]
+
+    def list_probe_steps() -> list[str]:
+        calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
+        return [op for op, path in calls if path.endswith("canary")]
+
+    assert list_probe_steps() == []
+    network.files.write("peers/scout/heartbeat.json", b"damaged")
+    assert list_probe_steps() == ["place", "read", "remove"]
     assert "peers/scout/canary" not in network.list_files()
+    assert list_probe_steps() == []
+
+
+def test_drive_that_damages_every_write_fails_the_next_tick_before_it_processes() -> None:
+    """TICK-5."""
+    network = make_network()
+    network.tick("scout", Fault(name="lost", op="place", path="peers/scout/heartbeat.json"))
+    network.send("core", "scout", "one")
+    with pytest.raises(ShareError):
+        network.tick("scout", Fault(name="lost", op="place", path="peers/scout/canary"))
+    assert network.processed("scout") == []
 
 
 def test_tick_on_read_only_folder_fails_and_loses_no_message() -> None:

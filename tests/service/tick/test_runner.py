@@ -17,7 +17,8 @@ from peer.home.shared_folder import start_watchdog
 from peer.home.storage import state_keys
 from peer.home.tick_report import TickReport
 from peer.service.tick import phases
-from peer.service.tick.runner import MAX_LOGGED_PROBLEMS, run_monitored_tick
+from peer.service.tick.recorder import MAX_LOGGED_PROBLEMS
+from peer.service.tick.runner import run_monitored_tick
 from soma_protocol.errors import ShareError
 from tests.support import homes
 from tests.support.logs import read_log
@@ -64,10 +65,10 @@ def test_tick_logs_only_a_limited_number_of_its_problems_as_warnings(
 ) -> None:
     core = network.peers["core"]
 
-    def troubled(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+    def troubled(peer: LocalPeer, report: TickReport) -> None:
         report.problems += [f"problem {index}" for index in range(MAX_LOGGED_PROBLEMS + 5)]
 
-    monkeypatch.setattr(phases, "_run_phases", troubled)
+    monkeypatch.setattr(phases, "_start_tick", troubled)
     run_monitored_tick(core)
     texts = [entry["text"] for entry in list_entries(core, "warning")]
     assert texts[0] == "problem 0"
@@ -97,10 +98,10 @@ def test_unexpected_tick_exception_is_logged_and_reraised(
 ) -> None:
     core = network.peers["core"]
 
-    def broken(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+    def broken(peer: LocalPeer, report: TickReport) -> None:
         raise ValueError("a bug \udc80")
 
-    monkeypatch.setattr(phases, "_run_phases", broken)
+    monkeypatch.setattr(phases, "_start_tick", broken)
     with pytest.raises(ValueError, match="a bug"):
         run_monitored_tick(core)
     (entry,) = list_entries(core, "error")
@@ -135,7 +136,7 @@ def test_full_disk_for_log_does_not_fail_the_tick(
 
     monkeypatch.setattr("peer.bus.health.log.os.write", full)
     # Skip the phases, because the shared folder uses the same patched functions.
-    monkeypatch.setattr(phases, "_run_phases", lambda peer, report, is_alone: None)
+    monkeypatch.setattr(phases, "_PHASES", ())
     assert run_monitored_tick(core).state == "idle"
 
 
@@ -154,10 +155,10 @@ def test_hung_shared_folder_is_logged_only_during_a_tick(
     core = network.peers["core"]
     core.raw_share = watched = start_watchdog(core.raw_share, core.clock)
 
-    def frozen(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+    def frozen(peer: LocalPeer, report: TickReport) -> None:
         watched.on_fatal_stall("the shared folder has not answered for 60 s (list peers)")
 
-    monkeypatch.setattr(phases, "_run_phases", frozen)
+    monkeypatch.setattr(phases, "_start_tick", frozen)
     run_monitored_tick(core)
     (entry,) = list_entries(core, "error")
     assert entry["error"] == "Stalled"

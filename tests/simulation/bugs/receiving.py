@@ -104,7 +104,7 @@ BUGS = (
         (
             Edit(
                 "peer.service.tick.phases:_run_preflight_checks",
-                "audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))",
+                "audit_own_receipt(peer)",
                 "pass",
             ),
             Edit(
@@ -156,7 +156,7 @@ BUGS = (
                 "raise KeyError from error",
             ),
             Edit(
-                "peer.bus.delivery.receive:_read_inbox",
+                "peer.bus.delivery.receive:read_inbox",
                 "        if _read_message(\n"
                 "            peer, authorization, report, name, pending, is_ignored,"
                 " prefetched.get(name)\n"
@@ -187,7 +187,7 @@ BUGS = (
         "Leaves messages in the inbox after acknowledging them.",
         (
             Edit(
-                "peer.service.tick.phases:_write_files",
+                "peer.service.tick.phases:_acknowledge",
                 "delete_inbox_pages(peer, tick.received_pages, report)",
                 "pass",
             ),

@@ -83,7 +83,7 @@ BUGS = (
         " a clone's.",
         (
             Edit(
-                "peer.bus.delivery.key_state:detect_clone_in_heartbeat",
+                "peer.bus.delivery.key_state:_check_foreign_heartbeat",
                 "is_ahead = heartbeat.epoch == state.epoch and ",
                 "is_ahead = ",
             ),

@@ -1,0 +1,175 @@
+"""Let a tick's last writes follow in the background, on a network drive (TICK-8).
+
+Nobody waits for copies, receipts, deletions and heartbeats. Their tick goes on, and so do the ticks
+of the machine's other peers, while `Tidying` keeps its lock until those writes are durable. Every
+such step can be repeated, so one that fails is run again in the foreground, which handles errors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from peer.home import lock
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import WatchdogShare
+from peer.service.tick.recorder import recording_hang
+from soma_protocol.errors import SomaError
+from soma_protocol.records import NamedTuple
+from soma_registry import layout
+from soma_registry.drive.access import get_drive
+
+if TYPE_CHECKING:
+    from soma_registry.drive.writes import Batch
+
+MAX_BACKGROUND_MS = 10_000  # Then a service waits for the writes, so that its watchdog sees a hang.
+MAX_POSTPONED_STEPS = 8  # For each peer. A further tick waits for them.
+_LOCK_RETRY_MS = 20
+
+
+class _Step(NamedTuple):
+    """A postponed step. Its `repeat` runs it again, and records a failure."""
+
+    batch: Batch
+    repeat: Callable[[], object]
+    started_ms: int
+
+
+class _HeldTick:
+    """A peer's tick lock, and the steps for which it is held."""
+
+    def __init__(self, peer: LocalPeer) -> None:
+        self.peer = peer
+        self.locks = ExitStack()
+        self.steps: list[_Step] = []
+        self.is_marked = False
+
+
+class Tidying:
+    """The ticks of one process whose last writes are under way. Leaving its block awaits them."""
+
+    def __init__(self, on_written: Callable[[], object] = lambda: None) -> None:
+        """Hold no lock yet. Another thread calls `on_written` when `settle` has work."""
+        self._on_written = on_written
+        self._ticks: dict[str | None, _HeldTick] = {}  # By identity directory.
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        try:
+            if error is None:
+                self.finish()
+            elif isinstance(error, SomaError):
+                with suppress(SomaError):  # The first error is the one to report.
+                    self.finish()
+        finally:
+            for folder in list(self._ticks):
+                self._release(folder)
+
+    @contextmanager
+    def lock(self, peer: LocalPeer) -> Iterator[bool]:
+        """Take a peer's tick lock unless it is held here already, and yield whether that worked."""
+        if (held := self._ticks.get(peer.folder)) and len(held.steps) >= MAX_POSTPONED_STEPS:
+            self._finish_tick(peer.folder)
+        if peer.folder not in self._ticks and not self._acquire(peer):
+            yield False
+            return
+        try:
+            yield True
+        finally:
+            if not self._ticks[peer.folder].steps:
+                self._release(peer.folder)
+
+    def _acquire(self, peer: LocalPeer) -> bool:
+        """Take the tick lock. A process that only tidies up is awaited, as it receives nothing."""
+        for _ in range(MAX_BACKGROUND_MS // _LOCK_RETRY_MS):
+            held = _HeldTick(peer)
+            was_tidying = lock.is_held(peer.folder, lock.TIDY_LOCK)
+            if held.locks.enter_context(lock.try_acquire(peer.folder)):
+                self._ticks[peer.folder] = held
+                return True
+            held.locks.close()
+            if not was_tidying:
+                break
+            self.finish()  # The other process may be waiting for one of these locks.
+            sleep_ms(_LOCK_RETRY_MS)
+        return False
+
+    def begin(self, peer: LocalPeer) -> None:
+        """Tell other processes that a locked tick will receive nothing more."""
+        held = self._ticks[peer.folder]
+        if peer.folder is not None and not held.is_marked:
+            held.is_marked = held.locks.enter_context(lock.hold_lock(peer.folder, lock.TIDY_LOCK))
+
+    def postpone(
+        self, peer: LocalPeer, lane: str, step: Callable[[], object], repeat: Callable[[], object]
+    ) -> None:
+        """Run a step of a locked tick, but make its changes to the peer's own folder later.
+
+        Args:
+            peer: The peer, whose shared folder is a network drive.
+            lane: The steps of one lane are written in order.
+            step: Makes the changes.
+            repeat: Called, still under the lock, if one of them has failed.
+        """
+        drive = get_drive(peer.raw_share)
+        assert drive is not None
+        with drive.write_behind(layout.peer_folder(peer.name), lane, self._on_written) as batch:
+            step()
+        self._ticks[peer.folder].steps.append(_Step(batch, repeat, peer.clock.monotonic_ms()))
+
+    def settle(self) -> None:
+        """Complete the ticks whose writes have ended or are overdue; see `finish`."""
+        for folder, held in list(self._ticks.items()):
+            age_ms = held.peer.clock.monotonic_ms() - held.steps[0].started_ms
+            if age_ms >= MAX_BACKGROUND_MS or all(s.batch.finished.is_set() for s in held.steps):
+                self._finish_tick(folder)
+
+    def finish(self) -> None:
+        """Wait for all writes, and release the locks.
+
+        Raises:
+            SomaError: A step has failed again. The other ticks are complete nevertheless.
+        """
+        errors = []
+        for folder in list(self._ticks):
+            try:
+                self._finish_tick(folder)
+            except SomaError as error:
+                errors.append(error)
+        if errors:
+            raise errors[0]
+
+    def _finish_tick(self, folder: str | None) -> None:
+        held = self._ticks[folder]
+        try:
+            for step in held.steps:
+                _wait_for_batch(held.peer, step.batch)
+                step.batch.run_callbacks()
+            for step in held.steps:
+                if not step.batch.is_durable:
+                    step.repeat()
+        finally:
+            self._release(folder)
+
+    def _release(self, folder: str | None) -> None:
+        held = self._ticks.pop(folder)
+        for step in held.steps:
+            step.batch.is_cancelled = True  # Nothing may be written without the lock.
+        held.locks.close()
+
+
+def _wait_for_batch(peer: LocalPeer, batch: Batch) -> None:
+    if isinstance(peer.raw_share, WatchdogShare) and not batch.finished.is_set():
+        with recording_hang(peer):
+            peer.raw_share.run_operation("write", batch.folder, batch.finished.wait)
+    batch.finished.wait()
