@@ -22,7 +22,7 @@ HOME_ENTRIES = frozenset(
     (
         *("peers", "stewards", "connections", "plugins", "git", "nats", FORMER_HOME, "linger"),
         *("environment.json", "schedule.log", "service.lock", "service.status"),
-        *("setup.json", "setup.lock", STAGING),
+        *("setup.json", "setup.lock", "loopback", STAGING),
     )
 )
 # In a peer's directory, a task's agent also uses these.

@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TextIO
-from zlib import crc32
 
 from peer.home.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.home.storage.paths import (
@@ -37,9 +36,12 @@ from soma_registry.interface import Entry, Rank, ReportsProgress, Share
 if TYPE_CHECKING:
     from soma_registry.nats import NatsShare, StreamWatcher
 
-HANDOFF_PREFIX = "handoff."  # Of a directory in the home, one for each network drive.
 DEFAULT_TIMEOUT_S = 5.0
 RATE_LIMITED_EXTRA_MS = 8_000  # Added to timeouts, because one fetch takes several round trips.
+
+
+class ShareTimeoutError(ShareUnavailableError):
+    """A caller has stopped waiting for the shared folder, which may only be slow."""
 
 
 def get_extra_time_ms(share: Share) -> int:
@@ -76,7 +78,7 @@ def call_with_timeout[T](
     thread.join((DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s) + extra_s)
     if results:
         return results[0]
-    raise errors[0] if errors else ShareUnavailableError("the shared folder is not responding")
+    raise errors[0] if errors else ShareTimeoutError("the shared folder is not responding")
 
 
 def open_share(
@@ -111,13 +113,24 @@ def open_share(
     )
     if not mount_type:
         return folder
-    from soma_registry.drive.handoff import Handoff
+    from soma_registry.drive.loopback import Loopback
     from soma_registry.drive.share import DriveShare
 
     clock = SystemClock()
-    name = f"{HANDOFF_PREFIX}{crc32(os.fsencode(folder.root)):08x}"
-    handoff = Handoff(os.path.join(home, name), clock.wall_ms) if home else None
-    return DriveShare(folder, clock.monotonic_ms, handoff)
+    loopback = (
+        Loopback(os.path.join(home, "loopback"), folder.root, clock.wall_ms) if home else None
+    )
+    return DriveShare(folder, clock.monotonic_ms, loopback)
+
+
+def map_on_drive[T, R](path: str, function: Callable[[T], R], items: Iterable[T]) -> list[R]:
+    """Call a function for each item, in several threads if a shared folder is a network drive."""
+    if is_url(path) or not find_remote_mount_type(path):
+        return [*map(function, items)]
+    from soma_registry.drive.workers import get_pool
+
+    pool = get_pool(os.path.abspath(path))
+    return [job.wait() for job in [pool.start(partial(function, item)) for item in items]]
 
 
 def create_share(path: str, writer: str, entropy: Entropy, home: str) -> Share:

@@ -16,6 +16,7 @@ from soma_protocol.errors import (
 )
 from soma_registry import layout
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import iter_prefetched, share_reads
 from soma_registry.interface import Rank, Share
 
 if TYPE_CHECKING:
@@ -151,9 +152,13 @@ def overwrite_file(share: Share, path: str, data: bytes) -> None:
         share.write(path, data)
 
 
+def _get_path(document: StewardDocument) -> str:
+    return layout.document_path(document.type, document.number, document.hash)
+
+
 def is_published(share: Share, document: StewardDocument) -> bool:
     """Return whether the shared folder holds exactly this document at its standard path."""
-    path = layout.document_path(document.type, document.number, document.hash)
+    path = _get_path(document)
     with suppress(ShareError):
         return fetch_document(share, path) == document.data
     return False
@@ -161,14 +166,14 @@ def is_published(share: Share, document: StewardDocument) -> bool:
 
 def publish_document(share: Share, document: StewardDocument) -> None:
     """Write a steward document to its standard path in the shared folder."""
-    path = layout.document_path(document.type, document.number, document.hash)
+    path = _get_path(document)
     overwrite_file(share, path, document.data)
 
 
 def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]) -> None:
     """Write those steward documents that are missing or altered in the shared folder."""
-    with get_batching(share).batch():
-        for document in documents:
+    with share_reads(share), get_batching(share).batch():
+        for document in iter_prefetched(share, documents, _get_path):
             if not is_published(share, document):
                 publish_document(share, document)
 

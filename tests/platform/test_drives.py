@@ -6,6 +6,7 @@ import os
 from io import BytesIO
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -36,10 +37,9 @@ def test_remote_mount_is_found_behind_links_without_being_accessed(
     for name, target in {"link": "nas", "chain": "link/net", "loop": "loop"}.items():
         (tmp_path / name).symlink_to(target)
     fake_linux_mounts(monkeypatch, [("/", "ext4"), (f"{tmp_path}/nas", "cifs")])
-    read_link, accessed = os.readlink, []
-    monkeypatch.setattr(os, "readlink", lambda link: accessed.append(link) or read_link(link))
+    monkeypatch.setattr(os, "readlink", read_link := Mock(wraps=os.readlink))
     assert drives.find_remote_mount_type(f"{tmp_path}/{path}") == expected_type
-    assert not [link for link in accessed if link.startswith(f"{tmp_path}/nas")]
+    assert not [call for call in read_link.mock_calls if f"{tmp_path}/nas" in call.args[0]]
 
 
 @pytest.mark.posix

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
 from soma_protocol.governance.documents import Member
+from soma_registry import layout
 
 COPY_PROBLEM = "agent_copy"  # The kind of the problem about an agent whose copy is behind.
 
@@ -32,3 +36,19 @@ def exchanges_copies(peer: LocalPeer) -> bool:
 def get_active_key(member: Member) -> str:
     """Return the newest active key of a member, or "" if it has none."""
     return next((entry.key for entry in reversed(member.keys) if entry.state == "active"), "")
+
+
+def iter_copy_keys(peer: LocalPeer) -> Iterator[str]:
+    """Yield, for `prefetch`, the keys that a peer reads to send or to receive its copies."""
+    authorization = get_authorization(peer)
+    for machine in list_other_machines(peer):
+        if is_agent_home(peer.home):
+            offer = layout.copy_folder(peer.name, machine.name, peer.name)
+            reply = layout.copy_folder(machine.name, peer.name, peer.name)
+            yield f"{offer}/"
+            yield from (f"{folder}/{layout.COPY_MANIFEST_FILE}" for folder in (offer, reply))
+            continue
+        yield f"{layout.copies_folder(machine.name)}/{peer.name}/"
+        for name in authorization.active_members:
+            if authorization.get_host(name) == machine.name:
+                yield f"{layout.copy_folder(name, peer.name, name)}/{layout.COPY_MANIFEST_FILE}"

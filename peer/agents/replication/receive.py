@@ -22,6 +22,7 @@ from peer.agents.replication.machines import (
     COPY_PROBLEM,
     exchanges_copies,
     get_active_key,
+    iter_copy_keys,
     list_other_machines,
 )
 from peer.agents.replication.send import forward_copies
@@ -43,6 +44,7 @@ from soma_protocol.errors import (
 )
 from soma_registry import layout
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import prefetch
 
 
 def receive_copies(host: LocalPeer, *, may_write: bool = True) -> None:
@@ -72,12 +74,17 @@ def receive_copies(host: LocalPeer, *, may_write: bool = True) -> None:
             forward_copies(host)
 
 
-def refresh_copies(host: LocalPeer) -> None:
-    """Fetch the latest versions before the copies are used, if the shared folder answers."""
+def refresh_copies(host: LocalPeer) -> str | None:
+    """Fetch the latest versions before the copies are used, and return a warning if that fails."""
     if exchanges_copies(host) and not is_agent_home(host.home):
-        with suppress(SomaError), get_batching(host.share).snapshot(allow_cached=True):
-            host.call_with_timeout(lambda: host.raw_share.list_names("", 1))
-            receive_copies(host, may_write=False)
+        try:
+            with get_batching(host.share).snapshot(allow_cached=True):
+                prefetch(host.raw_share, iter_copy_keys(host))
+                host.call_with_timeout(lambda: host.raw_share.list_names("", 1))
+                receive_copies(host, may_write=False)
+        except SomaError as error:
+            return f"this may be incomplete for the agents of your other machines: {error}"
+    return None
 
 
 def delete_used_copies(host: LocalPeer) -> None:

@@ -14,12 +14,13 @@ are written, so a rewrite uses the current key. Without a cluster key, feed item
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from peer.bus.delivery import agent_keys, key_state
 from peer.bus.delivery.read_receipts import is_acknowledged, read_receipt
-from peer.bus.drive.handoff import hand_off_page
+from peer.bus.drive.loopback import loop_back_page
 from peer.home.encryption import keyring
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -33,6 +34,7 @@ from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.records import NamedTuple
 from soma_registry import inbox, outbox, peer_folder
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import get_drive
 from soma_registry.layout import PageName
 
 if TYPE_CHECKING:
@@ -310,6 +312,20 @@ def write_pages(
     return WriteResult(len(missing), sum(pulled_by_page.values()))
 
 
+def start_inbox_writes(peer: LocalPeer, pages: Iterable[SentPage]) -> None:
+    """Let the writes that `write_pages` is about to make to usable inboxes overlap, on a drive."""
+    if drive := get_drive(peer.raw_share):
+        for page in filterfalse(_has_attachments, pages):  # Attachments must arrive first.
+            path = inbox.page_path(peer.short_name(page.audience), get_page_name(peer, page))
+            if peer.share.can_write(path):
+                drive.start_write(path, peer.share.encode(path, page.data))
+
+
+def _has_attachments(page: SentPage) -> bool:
+    # Inside a message's text the quotes would be escaped, so this cannot match there.
+    return b'"attachments":' in page.data
+
+
 def select_missing_pages(
     peer: LocalPeer, pages: list[SentPage], listing: InboxListing | None
 ) -> list[SentPage]:
@@ -340,8 +356,7 @@ def _queue_until_durable(peer: LocalPeer, row_ids: list[int]) -> None:
 
 def _upload_page_attachments(peer: LocalPeer, pages: list[SentPage]) -> list[SentPage]:
     """Upload the attachments of pages, which count as queued meanwhile, and return the pages."""
-    # Inside a message's text the quotes would be escaped, so this cannot match there.
-    if any(b'"attachments":' in page.data for page in pages):
+    if any(map(_has_attachments, pages)):
         from peer.bus.delivery import upload
 
         with peer.home.transaction(durable=False):
@@ -382,7 +397,7 @@ def _push_to_inbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     """Write a page to the recipient's inbox, and return False if the inbox is unusable."""
     name = get_page_name(peer, page)
     try:
-        hand_off_page(peer, recipient, inbox.page_path(recipient, name), page.data)
+        loop_back_page(peer, recipient, inbox.page_path(recipient, name), page.data)
         inbox.deliver_page(peer.share, recipient, name, page.data)
     except ShareDeniedError, MissingError, SpecialFileError:
         return False

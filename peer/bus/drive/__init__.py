@@ -1,5 +1,5 @@
 """What the bus tells a network drive, so that sending and receiving take few round trips.
 
 - `prefetch` names the files that can be read together.
-- `handoff` spares the peers of one machine the wait for each other's writes.
+- `loopback` spares the peers of one machine the wait for each other's writes.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peer.bus.drive.handoff import takes_handoffs
+from peer.bus.drive.loopback import uses_loopback
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import wire
@@ -40,9 +40,7 @@ def prefetch_for_sending(peer: LocalPeer, recipients: Iterable[str]) -> None:
         return
     addresses = {name if name == ALL else peer.full_address(name) for name in recipients}
     addresses = {*filter(peer.is_poll_due, addresses)} - {peer.address}
-    distant = {
-        each for each in addresses - {ALL} if not takes_handoffs(peer, peer.short_name(each))
-    }
+    distant = {each for each in addresses - {ALL} if not uses_loopback(peer, peer.short_name(each))}
     keys = [*iter_receipt_keys(peer, distant), *iter_folder_keys(peer, addresses)]
     if peer.is_poll_due("stewards"):
         keys += steward_documents.PREFETCH_KEYS

@@ -27,11 +27,12 @@ from peer.bus.delivery.send import (
     build_pages,
     has_window_space,
     may_skip_feed_scan,
+    start_inbox_writes,
     sync_recipient_state,
     write_feed_pages,
     write_pages,
 )
-from peer.bus.drive.handoff import takes_handoffs
+from peer.bus.drive.loopback import uses_loopback
 from peer.bus.drive.prefetch import prefetch_for_sending
 from peer.bus.mail.duplicates import begin_send, find_open_alert, get_delivery_state
 from peer.bus.mail.exports import check_recipients, decide_export, describe_audience
@@ -658,7 +659,7 @@ def _scan_before_signing(
         if peer.should_skip_poll(audience) and not is_full:
             return _FolderScan({})  # The pages about to be built cannot be in the inbox yet.
         # A peer of this home has no news of a clone, and its receipt is the slowest file to read.
-        with_receipt = is_full or not takes_handoffs(peer, peer.short_name(audience))
+        with_receipt = is_full or not uses_loopback(peer, peer.short_name(audience))
         return _FolderScan(sync_recipient_state(peer, audience, with_receipt=with_receipt))
     except ShareError as error:
         errors.append(error)
@@ -758,6 +759,8 @@ def _write_batch(
 ) -> bool:
     """Write the pages for all audiences together, and return whether all are durable."""
     batching = get_batching(peer.share)
+    with_inbox = [to for to in pages if (scan := scans[to]) and scan.listing is not None]
+    start_inbox_writes(peer, (pages[to][0] for to in with_inbox[1:] if pages[to]))
     try:
         with batching.batch():
             results = [_write_pages(peer, to, scans[to], pages[to], errors) for to in pages]

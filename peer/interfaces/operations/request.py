@@ -52,7 +52,7 @@ def list_requests(
         include_finished: Also list those that are done or cancelled.
         goal: List only those for this goal of the charter.
     """
-    _prepare_view(peer)
+    warning = _prepare_view(peer)
     board = load_board(peer, agent=agent or "", goal=goal, include_finished=include_finished)
     authorization = get_authorization(peer)
     if agent and not (board.requests or authorization.get_host(agent)):
@@ -61,7 +61,7 @@ def list_requests(
         raise NotFoundError(f"the charter has no goal {goal[:40]!r}", "see `peer charter show`")
     empty = "No requests" if include_finished else "No open requests"
     lines = _format_board(board.requests) if board.requests else [empty]
-    return Result(board.requests, _quote_for_agent(peer, iter(lines)), board.gaps)
+    return Result(board.requests, _quote_for_agent(peer, iter(lines)), [warning, *board.gaps])
 
 
 @operation("request show", callers=("agent",), is_query=True, examples=["peer request show k3va"])
@@ -70,7 +70,7 @@ def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
 
     To add to it, or to correct it, use `peer message reply ID TEXT`.
     """
-    _prepare_view(peer)
+    warning = _prepare_view(peer)
     request = find_request(peer, id)
     if is_agent_home(peer.home):
         return Result(request, _quote_for_agent(peer, _format_details(request)))
@@ -80,7 +80,7 @@ def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     trace = trace_request(peer, request.id)
     lines = [*_format_details(request), *(["", *format_request(trace)] if trace else [])]
     document = request.to_json() | {"trace": trace and trace.to_json()}
-    return Result(request, lines, json=document)
+    return Result(request, lines, [warning], json=document)
 
 
 @operation("request cancel", callers=("agent", "form"), examples=["peer request cancel k3vab2c7"])
@@ -147,10 +147,10 @@ def _process_mail(peer: LocalPeer) -> None:
     process_only(peer)
 
 
-def _prepare_view(peer: LocalPeer) -> None:
+def _prepare_view(peer: LocalPeer) -> str | None:
     if not is_agent_home(peer.home) and (peer.caller.is_agent or get_agent_name(peer.caller)):
         raise HumanNeededError("only the user can see the requests of the user's agents")
-    refresh_copies(peer)
+    return refresh_copies(peer)
 
 
 def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Result[RequestSummary]:

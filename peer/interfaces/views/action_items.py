@@ -28,7 +28,7 @@ from peer.home.encryption.keyring import (
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.shared_folder import call_with_timeout
+from peer.home.shared_folder import ShareTimeoutError, call_with_timeout
 from peer.home.storage import state_keys
 from peer.home.storage.paths import diagnose_unwritable_disk
 from peer.home.storage.problems import OUTAGE_REMEDY, Problem
@@ -267,6 +267,10 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
     scan = partial(list_applicants, peer.share, peer.identity, auth.roster)
     try:
         applicants = call_with_timeout(scan, POLL_TIMEOUT_S, share=peer.share)
+    except ShareTimeoutError:
+        text = "the applicants were not read in time, so this list may be incomplete"
+        remedy = "run `peer network show`, which waits for the shared folder"
+        return [make_action_item(peer, "admission", "", text, remedy, severity="info")]
     except ShareError:
         return []  # The outage is reported separately.
     # A peer that still has its old key escalates the new one itself. One that lost its key cannot.

@@ -43,6 +43,7 @@ from soma_protocol.governance.verify import (
 )
 from soma_protocol.records import record, replace
 from soma_registry import steward_documents
+from soma_registry.drive.access import iter_prefetched
 from soma_registry.interface import Share
 
 
@@ -190,8 +191,9 @@ def _cache_shared_files(
     share: Share | None, paths: Iterable[str], cache: DocumentCache
 ) -> Iterator[CachedFile]:
     """Add the readable files of a known document type to the cache, without verifying them."""
-    for path in paths:
-        assert share is not None
+    if share is None:
+        return
+    for path in iter_prefetched(share, paths, str):
         reload: Callable[[], bytes] = partial(steward_documents.fetch_document, share, path)
         with suppress(ShareError):
             file = cache.add(reload(), reload)

@@ -57,6 +57,7 @@ from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import prefetch, share_reads
 from soma_registry.interface import Share
 
 # Only a thief jumps to such a version, to keep others from signing a later one.
@@ -221,6 +222,11 @@ class SigningSession:
 
     def _read_catalog(self) -> DocumentCatalog:
         """Build the catalog from the archive and, if possible, the shared folder."""
+        with share_reads(self.share):
+            prefetch(self.share, steward_documents.PREFETCH_KEYS)
+            return self._build_catalog()
+
+    def _build_catalog(self) -> DocumentCatalog:
         share: Share | None = self.share
         try:
             identity = self.identity
@@ -284,11 +290,8 @@ class SigningSession:
         """
         documents = self.load_catalog().documents
         archived = self._get_archived_hashes()
-        for digest in documents:
-            if documents.get_entry(digest).file.key in archived:
-                document = documents[digest]
-                if not steward_documents.is_published(self.share, document):
-                    steward_documents.publish_document(self.share, document)
+        own = (digest for digest in documents if documents.get_entry(digest).file.key in archived)
+        steward_documents.publish_missing_documents(self.share, (documents[each] for each in own))
 
     def retry_on_conflict[T](self, attempt: Callable[[], tuple[T, bool]]) -> tuple[T, bool]:
         """Run a signing step, repeating it if another machine signed the same version concurrently.

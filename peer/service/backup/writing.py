@@ -28,7 +28,6 @@ from peer.home.config.channel_settings import list_token_sources
 from peer.home.config.settings import resolve_settings
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.secret_files import read_secret
-from peer.home.shared_folder import HANDOFF_PREFIX
 from peer.home.storage import paths
 from peer.platform.drives import is_inside
 from peer.platform.files import sync_file
@@ -45,7 +44,7 @@ from soma_protocol.records import record
 _DRAFT_PREFIX = ".peer-backup-"  # Beside the backup, until that is whole.
 # These describe this machine's installation and running processes, or only reserve disk space.
 _TRANSIENT_PATHS = (
-    rf"{STAGING}|{re.escape(HANDOFF_PREFIX)}\w+|linger|schedule\.log|service\.status|setup\.json|[^/]+\.lock"
+    rf"{STAGING}|loopback|linger|schedule\.log|service\.status|setup\.json|[^/]+\.lock"
     r"|peers/[^/]+/(reserve|process-groups|running-servers|departing|service\.requested|[^/]+\.sock)"
     r"|(git|peers/[^/]+/(.+/)?snapshots)/.+\.lock"
 )

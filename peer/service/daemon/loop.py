@@ -21,8 +21,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.processes.wakeups import listen_for_wakeups
 from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import UnsentMonitor
-from peer.home.storage.paths import is_git_url, is_nats_url
+from peer.home.storage.paths import is_url
 from peer.home.tick_report import TickReport
+from peer.platform.drives import find_remote_mount_type
 from peer.service.daemon.agents import HostedAgents
 from peer.service.daemon.alerts import FeedTracker
 from peer.service.daemon.bridges import HostedBridges
@@ -137,7 +138,7 @@ class DaemonLoop:
         if self._peer.home.problems.get_outage():  # A previous process has recorded it.
             self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
         is_outdated = False
-        while not (self._should_stop() or (is_outdated := self._peer.is_outdated())):
+        while not (self._should_stop() or (is_outdated := self._is_outdated())):
             self._tidy_up(self._tidying.settle)
             self._end_rest_if_woken()
             snapshot_ms = self._peer.clock.wall_ms() if get_drive(self._peer.raw_share) else None
@@ -152,6 +153,14 @@ class DaemonLoop:
             reason = None
         self._tidy_up(self._tidying.finish)
         return is_outdated
+
+    def _is_outdated(self) -> bool:
+        """Return whether the identity's files have changed, or an outage has ended with a mount."""
+        share = self._peer.identity.share
+        may_be_mounted = self._outage_backoff_ms and not (
+            get_drive(self._peer.share) or is_url(share)
+        )
+        return self._peer.is_outdated() or bool(may_be_mounted and find_remote_mount_type(share))
 
     def _end_rest_if_woken(self) -> None:
         """Serve this machine's processes at once on a network drive, where a tick mostly waits.
@@ -424,6 +433,4 @@ class DaemonLoop:
 
 def _may_scan_often(peer: LocalPeer) -> bool:
     """Return whether the shared folder is a directory whose polling the user has not slowed."""
-    share = peer.identity.share
-    is_directory = not (is_git_url(share) or is_nats_url(share))
-    return is_directory and peer.settings.run.poll_s <= RunSettings().poll_s
+    return not is_url(peer.identity.share) and peer.settings.run.poll_s <= RunSettings().poll_s

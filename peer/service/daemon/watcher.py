@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from peer.home.local_peer import LocalPeer
 from peer.service.daemon.alerts import AlertScanner, FeedTracker
-from peer.service.tick.prefetch import prefetch_if_handed_mail
+from peer.service.tick.prefetch import prefetch_if_looped_back
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
@@ -79,7 +79,7 @@ class FolderScanner:
     def prefetch(self) -> None:
         """Start the listings of `has_new_files`, inside a snapshot of a network drive."""
         prefetch(self._peer.raw_share, (f"{folder}/" for folder in self.folders))
-        prefetch_if_handed_mail(self._peer)
+        prefetch_if_looped_back(self._peer)
 
     def has_new_files(self) -> bool:
         """Return whether a file in the selected folders, or a critical alert, is new.

@@ -30,7 +30,7 @@ from peer.home.findings import (
     finding_warn,
 )
 from peer.home.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
-from peer.home.shared_folder import get_stream_info, open_share, start_watchdog
+from peer.home.shared_folder import get_stream_info, map_on_drive, open_share, start_watchdog
 from peer.home.storage import Home, open_home_in, state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.location import (
@@ -93,13 +93,14 @@ def run_diagnostics(
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
     findings += check_schedule(home, local_peers)
+    share_findings = _check_shares(local_peers, clock)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
         findings += check_identity_permissions(identity.name, folder)
         findings += _check_database(folder, identity, clock)
         findings += _check_home_drive(home, identity)
-        findings += _check_share(identity, clock, folder)
+        findings += share_findings[folder]
     findings += _check_ignored_settings(local_peers)
     members = [*local_peers, *list_identities(home, "stewards", errors=[])]
     for identity in {identity.share: identity for _, identity in members}.values():
@@ -252,6 +253,20 @@ def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
         )
     else:
         yield finding_ok(check, "not behind the last tick")
+
+
+def _check_shares(peers: Sequence[tuple[str, Identity]], clock: Clock) -> dict[str, list[Finding]]:
+    """Return the findings about each peer's shared folder, by the peer's directory."""
+
+    def check(peer: tuple[str, Identity]) -> tuple[str, list[Finding]]:
+        return peer[0], [*_check_share(peer[1], clock, peer[0])]
+
+    findings: dict[str, list[Finding]] = {}
+    for share in dict.fromkeys(identity.share for _, identity in peers):
+        findings.update(
+            map_on_drive(share, check, (peer for peer in peers if peer[1].share == share))
+        )
+    return findings
 
 
 def _check_share(identity: Identity, clock: Clock, folder: str | None = None) -> Findings:

@@ -19,6 +19,7 @@ from peer.home import keys
 from peer.home.agent_access import HOME_ENTRIES
 from peer.home.extension_points import list_hooks
 from peer.home.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.home.shared_folder import map_on_drive
 from peer.home.storage.paths import Identity
 from peer.home.text import format_count
 from peer.platform.files import HAS_PERMISSION_BITS
@@ -158,17 +159,26 @@ def check_share_permissions(identity: Identity) -> Findings:
 
 def _list_repairs(root: str) -> Iterator[str]:
     """Yield a `chmod` for each wrong mode, breadth first so that a flood hides no directory."""
-    names = [layout.MARKER, *_OPEN_FOLDERS]
-    for name in islice(names, _MAX_SHARED_PATHS):  # The list grows as directories are found.
-        path = os.path.join(root, name)
-        with suppress(OSError):
-            status = os.lstat(path)
-            if is_folder := stat.S_ISDIR(status.st_mode):
-                is_open = name in _OPEN_FOLDERS or name.split("/")[2:] == ["inbox"]
-                required = 0o1777 if is_open else 0o755
-            else:  # Another account may have linked a private file here.
-                required = 0o644 if stat.S_ISREG(status.st_mode) and status.st_nlink == 1 else 0
-            if required & ~status.st_mode:
-                yield f"chmod {stat.S_IMODE(status.st_mode) | required:o} {quote_argument(path)}"
-            if is_folder and len(names) < _MAX_SHARED_PATHS:
-                names += [f"{name}/{entry}" for entry in os.listdir(path) if is_listed(entry)]
+    names, remaining_count = [layout.MARKER, *_OPEN_FOLDERS], _MAX_SHARED_PATHS
+    while names := names[:remaining_count]:
+        remaining_count -= len(names)
+        results = map_on_drive(root, partial(_inspect_path, root), names)
+        yield from (command for command, _ in results if command)
+        names = [child for _, children in results for child in children]
+
+
+def _inspect_path(root: str, name: str) -> tuple[str, list[str]]:
+    """Return the `chmod` that a path in the shared folder needs or "", and the paths in it."""
+    path, command = os.path.join(root, name), ""
+    with suppress(OSError):
+        status = os.lstat(path)
+        if is_folder := stat.S_ISDIR(status.st_mode):
+            is_open = name in _OPEN_FOLDERS or name.split("/")[2:] == ["inbox"]
+            required = 0o1777 if is_open else 0o755
+        else:  # Another account may have linked a private file here.
+            required = 0o644 if stat.S_ISREG(status.st_mode) and status.st_nlink == 1 else 0
+        if required & ~status.st_mode:
+            command = f"chmod {stat.S_IMODE(status.st_mode) | required:o} {quote_argument(path)}"
+        entries = filter(is_listed, os.listdir(path) if is_folder else ())
+        return command, [f"{name}/{entry}" for entry in islice(entries, _MAX_SHARED_PATHS)]
+    return command, []

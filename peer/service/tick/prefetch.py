@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.agents.replication.machines import exchanges_copies, list_other_machines
+from peer.agents.replication.machines import exchanges_copies, iter_copy_keys
 from peer.bus.delivery.write_receipts import iter_due_receipt_paths, select_audited_author
 from peer.bus.drive.prefetch import (
     is_pinned,
@@ -12,10 +12,8 @@ from peer.bus.drive.prefetch import (
     iter_receipt_keys,
     prefetch_for_receiving,
 )
-from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.trust.governance.authorization import get_authorization
 from soma_registry import layout
 from soma_registry.drive.access import get_drive
 
@@ -28,9 +26,11 @@ def prefetch_for_tick(peer: LocalPeer) -> None:
         prefetch_for_receiving(peer)
 
 
-def prefetch_if_handed_mail(peer: LocalPeer) -> None:
+def prefetch_if_looped_back(peer: LocalPeer) -> None:
     """Start the reads of a peer's next tick if this machine has mail for it, before any scan."""
-    if (drive := get_drive(peer.raw_share)) and drive.has_handoff(layout.inbox_folder(peer.name)):
+    if (drive := get_drive(peer.raw_share)) and drive.has_loopback_page(
+        layout.inbox_folder(peer.name)
+    ):
         prefetch_for_tick(peer)
 
 
@@ -44,19 +44,4 @@ def _iter_own_keys(peer: LocalPeer) -> Iterator[str]:
         yield layout.receipt_path(peer.name, cluster, audited)
     yield from iter_due_receipt_paths(peer)
     if exchanges_copies(peer):
-        yield from _iter_copy_keys(peer)
-
-
-def _iter_copy_keys(peer: LocalPeer) -> Iterator[str]:
-    authorization = get_authorization(peer)
-    for machine in list_other_machines(peer):
-        if is_agent_home(peer.home):
-            offer = layout.copy_folder(peer.name, machine.name, peer.name)
-            reply = layout.copy_folder(machine.name, peer.name, peer.name)
-            yield f"{offer}/"
-            yield from (f"{folder}/{layout.COPY_MANIFEST_FILE}" for folder in (offer, reply))
-            continue
-        yield f"{layout.copies_folder(machine.name)}/{peer.name}/"
-        for name in authorization.active_members:
-            if authorization.get_host(name) == machine.name:
-                yield f"{layout.copy_folder(name, peer.name, name)}/{layout.COPY_MANIFEST_FILE}"
+        yield from iter_copy_keys(peer)

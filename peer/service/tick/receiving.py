@@ -106,3 +106,11 @@ def fetch_presence(peer: LocalPeer) -> bool:
     Waiting messages are received too, because a heartbeat may announce them.
     """
     return run_with_tick_lock(peer, _receive_while_locked)
+
+
+def refresh_presence(peer: LocalPeer) -> str | None:
+    """Run `fetch_presence` for a command that lists something, and return a warning if it fails."""
+    # Another command or `peer status` explains why a peer that is not a member reads nothing.
+    if fetch_presence(peer) or get_authorization(peer).member is None:
+        return None
+    return "the shared folder was not read in time, so this may be incomplete or out of date"

@@ -6,6 +6,6 @@ they announce their reads, and postpone the writes for which nobody waits.
 - `share` has the backend, `DriveShare`, and `access` finds it below any wrappers.
 - `reads` prefetches files and listings, and keeps them for the length of a snapshot.
 - `writes` performs batches of writes in the background.
-- `handoff` passes a page between two peers of one machine while it is being written.
+- `loopback` passes a page between two peers of one machine while it is being written.
 - `workers` has the threads, whose number bounds the operations in flight.
 """

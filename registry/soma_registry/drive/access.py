@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
+from itertools import batched
 from typing import TYPE_CHECKING
 
 from soma_registry.batch import get_batching
@@ -12,7 +13,7 @@ from soma_registry.interface import Share
 if TYPE_CHECKING:
     from soma_registry.drive.share import DriveShare
 
-PREFETCH_WINDOW = 32  # In pages of one folder.
+PREFETCH_WINDOW = 64  # In files of one folder.
 
 
 def get_drive(share: Share) -> DriveShare | None:
@@ -36,9 +37,9 @@ def prefetch(share: Share, keys: Iterable[str]) -> None:
 
 
 def iter_prefetched[T](
-    share: Share, items: Sequence[T], get_key: Callable[[T], str]
+    share: Share, items: Iterable[T], get_key: Callable[[T], str]
 ) -> Iterator[T]:
-    """Yield items whose files the caller reads in turn, and `prefetch` the next few of them."""
-    for start in range(0, len(items), PREFETCH_WINDOW):
-        prefetch(share, map(get_key, items[start : start + 2 * PREFETCH_WINDOW]))
-        yield from items[start : start + PREFETCH_WINDOW]
+    """Yield items whose files the caller reads in turn, and `prefetch` them a window at a time."""
+    for window in batched(items, PREFETCH_WINDOW, strict=False):
+        prefetch(share, map(get_key, window))
+        yield from window

@@ -19,13 +19,13 @@ from soma_registry import layout
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS
 from soma_registry.drive.workers import Job, WorkerPool
 from soma_registry.interface import Share, is_listed, make_oversized_error
-from soma_registry.steward_documents import LISTING_KEYS
 
 ORDERS_LIFETIME_MS = 1_000  # For the listings that would show a halt (HALT-5).
 MAX_FILE_BYTES = limits.steward_bytes_max
 MAX_HELD_BYTES = 32 << 20
 MAX_NAMES = 4_096  # Of one folder.
 MAX_SIZED_NAMES = 1_024
+_STEWARD_KEYS = (f"{layout.CHARTER}/", f"{layout.ORDERS}/")
 
 
 class Listing(NamedTuple):
@@ -135,7 +135,7 @@ class ReadCache:
 
     def _keep(self, read: _Read, key: str, content: Content | None) -> Content | None:
         # The age counts from the end of a read, so that a slow drive cannot expire it beforehand.
-        lifetime_ms = ORDERS_LIFETIME_MS if key in LISTING_KEYS else SNAPSHOT_LIFETIME_MS
+        lifetime_ms = ORDERS_LIFETIME_MS if key in _STEWARD_KEYS else SNAPSHOT_LIFETIME_MS
         with self._lock:
             read.expires_ms = self._monotonic_ms() + lifetime_ms
             if isinstance(content, bytes) and self._reads.get(key) is read:
@@ -153,6 +153,6 @@ class ReadCache:
             return name
 
         # NFS and SMB send the sizes with the names.
-        limit = 1 if key in LISTING_KEYS else MAX_SIZED_NAMES
+        limit = 1 if key in _STEWARD_KEYS else MAX_SIZED_NAMES
         sizes = dict(self._share.list_entries(key[:-1], limit, collect))
         return Listing(names, sizes if len(sizes) == sum(map(is_listed, names)) else None)

@@ -13,7 +13,7 @@ from functools import partial
 from soma_protocol.errors import ShareError
 from soma_registry import layout
 from soma_registry.batch import NoBatching
-from soma_registry.drive.handoff import Handoff
+from soma_registry.drive.loopback import Loopback
 from soma_registry.drive.reads import Listing, ReadCache
 from soma_registry.drive.workers import Job, get_pool
 from soma_registry.drive.writes import Batch, WriteQueue
@@ -42,9 +42,9 @@ class DriveShare(NoBatching):
     reads_in_bulk = True
 
     def __init__(
-        self, folder: FolderShare, monotonic_ms: Callable[[], int], handoff: Handoff | None = None
+        self, folder: FolderShare, monotonic_ms: Callable[[], int], loopback: Loopback | None = None
     ) -> None:
-        self._handoff = handoff
+        self._loopback = loopback
         self.batching = self.drive = self
         self._folder = folder
         self._pool = get_pool(folder.root)
@@ -52,6 +52,7 @@ class DriveShare(NoBatching):
         self._cache: ReadCache | None = None  # Set inside a snapshot.
         self._queue = WriteQueue(folder, self._pool, self._record_change)
         self._batch: Batch | None = None  # Set inside `write_behind`.
+        self._started_writes: dict[tuple[str, bytes], Job[None]] = {}
 
     @property
     def on_progress(self) -> Callable[[], object]:
@@ -74,6 +75,7 @@ class DriveShare(NoBatching):
         finally:
             self._cache = None
             cache.forget()
+            self._started_writes.clear()
 
     def prefetch(self, keys: Iterable[str]) -> None:
         """Start to read files, and folders whose paths end in `/`, for the current snapshot."""
@@ -84,6 +86,13 @@ class DriveShare(NoBatching):
         """Start to list a folder, and then to read the keys that another thread selects for it."""
         if cache := self._cache:
             cache.prefetch_entries(folder, select)
+
+    def start_write(self, path: str, data: bytes) -> None:
+        """Start a write. A `write` of the same bytes in this snapshot waits for its outcome."""
+        if self._cache:
+            self._started_writes[path, data] = self._pool.start(
+                partial(self._folder.write, path, data)
+            )
 
     def forget(self, *keys: str) -> None:
         """Drop what the snapshot has read of some keys, because it is known to be out of date."""
@@ -121,17 +130,17 @@ class DriveShare(NoBatching):
         else:
             self._batch.callbacks.append(callback)
 
-    def hand_off(self, path: str, data: bytes) -> None:
+    def loop_back(self, path: str, data: bytes) -> None:
         """Let this machine's processes read a page before the `write` that must follow ends."""
-        if handoff := self._find_handoff(path.rpartition("/")[0]):
-            handoff.put(path, data)
+        if loopback := self._find_loopback(path.rpartition("/")[0]):
+            loopback.put(path, data)
 
-    def has_handoff(self, folder: str) -> bool:
-        """Return whether a process of this machine has just handed off a page for an inbox."""
-        return bool((handoff := self._find_handoff(folder)) and handoff.list_sizes(folder))
+    def has_loopback_page(self, folder: str) -> bool:
+        """Return whether a process of this machine has just looped back a page for an inbox."""
+        return bool((loopback := self._find_loopback(folder)) and loopback.list_sizes(folder))
 
-    def _find_handoff(self, folder: str) -> Handoff | None:
-        return self._handoff if layout.is_inbox_folder(folder) else None
+    def _find_loopback(self, folder: str) -> Loopback | None:
+        return self._loopback if layout.is_inbox_folder(folder) else None
 
     def read(self, path: str, bytes_max: int) -> bytes:
         split_path(path)
@@ -145,8 +154,8 @@ class DriveShare(NoBatching):
         return data
 
     def _read_nearby(self, path: str, bytes_max: int) -> bytes | None:
-        handoff, cache = self._find_handoff(path.rpartition("/")[0]), self._cache
-        content = (handoff and handoff.read(path)) or (cache and cache.get(path, bytes_max))
+        loopback, cache = self._find_loopback(path.rpartition("/")[0]), self._cache
+        content = (loopback and loopback.read(path)) or (cache and cache.get(path, bytes_max))
         return content if isinstance(content, bytes) else None
 
     def read_many(
@@ -158,9 +167,7 @@ class DriveShare(NoBatching):
         if cache := self._cache:
             cache.prefetch(paths)
         else:
-            jobs = {path: Job(partial(self.read, path, bytes_max)) for path in paths}
-            for job in jobs.values():
-                self._pool.submit(job.run)
+            jobs = {path: self._pool.start(partial(self.read, path, bytes_max)) for path in paths}
 
         def take(path: str, bytes_max: int) -> bytes:
             self.on_progress()
@@ -190,8 +197,8 @@ class DriveShare(NoBatching):
         """Return a folder's listing with the pending changes, or None to ask the drive."""
         check_folder(folder)
         pending = self._queue.list_below(folder)  # A change may finish during the listing.
-        handoff = self._find_handoff(folder)
-        changes: dict[str, int | None] = {**handoff.list_sizes(folder)} if handoff else {}
+        loopback = self._find_loopback(folder)
+        changes: dict[str, int | None] = {**loopback.list_sizes(folder)} if loopback else {}
         cache = self._cache or (self._new_cache() if pending or changes else None)
         if cache is None or not isinstance(listing := cache.get(f"{folder}/"), Listing):
             return None
@@ -208,9 +215,12 @@ class DriveShare(NoBatching):
             return
         try:
             with self._changing(path):
-                self._folder.write(path, data)
+                if job := self._started_writes.pop((path, data), None):
+                    job.wait()
+                else:
+                    self._folder.write(path, data)
         except ShareError:
-            self._discard_handoff(path)  # Or the page would look delivered.
+            self._discard_loopback(path)  # Or the page would look delivered.
             raise
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
@@ -222,7 +232,7 @@ class DriveShare(NoBatching):
 
     def remove(self, path: str) -> None:
         batch = self._find_batch(path)
-        self._discard_handoff(path)
+        self._discard_loopback(path)
         if batch:
             self._queue.add(batch, path, None)
             return
@@ -240,9 +250,9 @@ class DriveShare(NoBatching):
             if cache := self._cache:
                 cache.forget()  # Any of its parents may be new.
 
-    def _discard_handoff(self, path: str) -> None:
-        if handoff := self._find_handoff(path.rpartition("/")[0]):
-            handoff.discard(path)
+    def _discard_loopback(self, path: str) -> None:
+        if loopback := self._find_loopback(path.rpartition("/")[0]):
+            loopback.discard(path)
 
     def _find_batch(self, path: str) -> Batch | None:
         split_path(path)

@@ -62,6 +62,12 @@ class WorkerPool:
             self._free_count -= 1
         threading.Thread(target=self._serve, args=(work,), name="drive", daemon=True).start()
 
+    def start[T](self, work: Callable[[], T]) -> Job[T]:
+        """Queue a call whose result or exception the caller will wait for."""
+        job = Job(work)
+        self.submit(job.run)
+        return job
+
     def _serve(self, work: Callable[[], object]) -> None:
         while True:
             work()

@@ -10,7 +10,7 @@ from peer.home.text import format_known_cost, format_minute, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.operation import Result, operation
-from peer.service.tick.receiving import fetch_presence
+from peer.service.tick.receiving import refresh_presence
 
 _WIDTH = 80
 _MIN_ROLE_CHARS = 12
@@ -27,9 +27,9 @@ def list_own_agents(peer: LocalPeer) -> Result[Sequence[AgentSummary]]:
 
     Each is shown with its last turn, its daily cost, and its open and failed requests.
     """
-    fetch_presence(peer)
+    warning = refresh_presence(peer)
     agents = list_agents(peer)
-    return Result(agents, _format_agents(agents))
+    return Result(agents, _format_agents(agents), [warning])
 
 
 def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:

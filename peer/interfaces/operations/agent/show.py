@@ -26,7 +26,7 @@ from peer.home.text import Row, format_known_cost, format_minute, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.operation import Result, operation
-from peer.service.tick.receiving import fetch_presence
+from peer.service.tick.receiving import refresh_presence
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import field_names
 
@@ -44,8 +44,7 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
     This shows the definition that is in effect, and anything that is left out. Only the agent's own
     machine knows more than its role, state, cost, requests and copy.
     """
-    fetch_presence(peer)
-    refresh_copies(peer)
+    warnings = [refresh_presence(peer), refresh_copies(peer)]
     summary = next((agent for agent in list_agents(peer) if agent.name == name), None)
     if summary is None:
         raise NotFoundError(f"you have no agent named {name[:40]}", "see `peer agent list`")
@@ -58,7 +57,7 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
         details = {"omissions": list_copy_omissions(find_current_copy(peer, name))}
     board = load_board(peer, agent=name)
     details["requests"] = board.requests
-    return Result(details | value, _format_agent(summary, details), board.gaps)
+    return Result(details | value, _format_agent(summary, details), [*warnings, *board.gaps])
 
 
 def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:

@@ -17,7 +17,7 @@ from peer.interfaces.views.hooks import ViewHooks, refresh_views
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.service.scheduling.install import is_synced_in_background
-from peer.service.tick.receiving import fetch_presence
+from peer.service.tick.receiving import refresh_presence
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
 
@@ -31,7 +31,7 @@ def fetch_updates(peer: LocalPeer) -> str | None:
     warnings = [hooks.fetch_updates(peer) for hooks in list_hooks(ViewHooks)]
     if not any(warnings):
         with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
-            fetch_presence(peer)
+            warnings.append(refresh_presence(peer))
     return next(filter(None, warnings), None)
 
 
@@ -47,7 +47,7 @@ def show(peer: LocalPeer) -> Result[Status]:
     The first line names any problem. New halts, heartbeats, messages and results are read from the
     shared folder first.
     """
-    fetch_updates(peer)
+    warning = fetch_updates(peer)
     status = build_status(peer)
 
     def is_unscheduled() -> bool:  # Asking the scheduler starts a process, so Python skips it.
@@ -59,7 +59,7 @@ def show(peer: LocalPeer) -> Result[Status]:
     def build_json() -> Status:
         return replace(status, next_tick=None, next_tick_s=None) if is_unscheduled() else status
 
-    return Result(status, format_lines(), json=build_json)
+    return Result(status, format_lines(), [warning], json=build_json)
 
 
 @operation(

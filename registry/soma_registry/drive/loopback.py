@@ -11,18 +11,20 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from zlib import crc32
 
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS
 
 _SEPARATOR = "+"  # It replaces `/` in the name of a copy, and no safe name contains it.
 
 
-class Handoff:
+class Loopback:
     """The local copies of the pages on their way to one shared folder."""
 
-    def __init__(self, directory: str, wall_ms: Callable[[], int]) -> None:
-        """Use a private directory, which is created when it is needed. Its parent must exist."""
+    def __init__(self, directory: str, root: str, wall_ms: Callable[[], int]) -> None:
+        """Use a private directory, created on demand, for the shared folder at the path `root`."""
         self._directory = directory
+        self._prefix = f"{crc32(os.fsencode(root)):08x}"
         self._wall_ms = wall_ms
 
     def put(self, path: str, data: bytes) -> None:
@@ -42,7 +44,7 @@ class Handoff:
 
     def list_sizes(self, folder: str) -> dict[str, int]:
         """Return the sizes in bytes of a folder's copies by name, and delete all old copies."""
-        prefix = f"{folder}/".replace("/", _SEPARATOR)
+        prefix = self._get_name(f"{folder}/")
         sizes = {}
         with suppress(OSError), os.scandir(self._directory) as entries:
             for entry in entries:
@@ -59,7 +61,10 @@ class Handoff:
             os.unlink(self._locate(path))
 
     def _locate(self, path: str) -> str:
-        return os.path.join(self._directory, path.replace("/", _SEPARATOR))
+        return os.path.join(self._directory, self._get_name(path))
+
+    def _get_name(self, path: str) -> str:
+        return f"{self._prefix}/{path}".replace("/", _SEPARATOR)
 
     def _is_recent(self, status: os.stat_result) -> bool:
         return abs(self._wall_ms() - status.st_mtime_ns // 1_000_000) < SNAPSHOT_LIFETIME_MS

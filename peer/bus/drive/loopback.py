@@ -10,7 +10,7 @@ from peer.trust.governance.authorization import get_authorization
 from soma_registry.drive.access import get_drive
 
 
-def takes_handoffs(peer: LocalPeer, recipient: str) -> bool:
+def uses_loopback(peer: LocalPeer, recipient: str) -> bool:
     """Return whether a peer uses a network drive, and its machine's service runs a recipient."""
     if get_drive(peer.raw_share) is None:
         return False
@@ -19,8 +19,8 @@ def takes_handoffs(peer: LocalPeer, recipient: str) -> bool:
     return is_here and is_served(find_host_folder(peer.folder) or peer.folder)
 
 
-def hand_off_page(peer: LocalPeer, recipient: str, path: str, data: bytes) -> None:
+def loop_back_page(peer: LocalPeer, recipient: str, path: str, data: bytes) -> None:
     """Give the service a page that is about to be written to an inbox, if it runs the recipient."""
-    if (drive := get_drive(peer.raw_share)) and takes_handoffs(peer, recipient):
-        drive.hand_off(path, peer.share.encode(path, data))
+    if (drive := get_drive(peer.raw_share)) and uses_loopback(peer, recipient):
+        drive.loop_back(path, peer.share.encode(path, data))
         wake_listeners(peer.folder)
