@@ -43,7 +43,7 @@ from soma_protocol.governance.verify import (
 )
 from soma_protocol.records import record, replace
 from soma_registry import steward_documents
-from soma_registry.drive.access import iter_prefetched
+from soma_registry.drive.access import iter_prefetched, share_reads
 from soma_registry.interface import Share
 
 
@@ -118,11 +118,10 @@ def build_catalog(
         home: A `PEER_HOME` whose peers may know admissions that the shared folder lacks.
     """
     cache = DocumentCache(previous)
-    paths = iter(()) if share is None else steward_documents.iter_document_paths(share)
     root_file = cache.add(first_root.data)
     assert root_file is not None
     archived_files = {file.key: file for data in archived if (file := cache.add(data)) is not None}
-    shared_files = {file.key: file for file in _cache_shared_files(share, paths, cache)}
+    shared_files = {} if share is None else _cache_shared_files(share, cache)
     documents = VerifiedDocuments(cache)
     documents.put(
         first_root,
@@ -187,18 +186,16 @@ def _file_sort_key(file: CachedFile) -> tuple[str, bytes]:
     return file.hash, file.key
 
 
-def _cache_shared_files(
-    share: Share | None, paths: Iterable[str], cache: DocumentCache
-) -> Iterator[CachedFile]:
+def _cache_shared_files(share: Share, cache: DocumentCache) -> dict[bytes, CachedFile]:
     """Add the readable files of a known document type to the cache, without verifying them."""
-    if share is None:
-        return
-    for path in iter_prefetched(share, paths, str):
-        reload: Callable[[], bytes] = partial(steward_documents.fetch_document, share, path)
-        with suppress(ShareError):
-            file = cache.add(reload(), reload)
-            if file is not None:
-                yield file
+    files = {}
+    with share_reads(share):
+        for path in iter_prefetched(share, steward_documents.iter_document_paths(share), str):
+            reload: Callable[[], bytes] = partial(steward_documents.fetch_document, share, path)
+            with suppress(ShareError):
+                if (file := cache.add(reload(), reload)) is not None:
+                    files[file.key] = file
+    return files
 
 
 def _compute_effective(
