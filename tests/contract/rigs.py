@@ -17,6 +17,7 @@ import pytest
 
 from peer.home.storage.paths import Identity
 from soma_protocol.file_encryption import make_cluster_key
+from soma_registry.drive.share import DriveShare
 from soma_registry.encrypted import EncryptedShare
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
@@ -137,6 +138,16 @@ class FolderRig:
             self.away.rename(self.root)
 
 
+class DriveRig(FolderRig):
+    """A folder share that is taken for a network drive."""
+
+    def __init__(self, home: Path) -> None:
+        super().__init__(home)
+        counter = itertools.count()
+        remote = FolderShare(str(self.root), "core", lambda: f"{next(counter):08x}", is_remote=True)
+        self.share = self.drive = DriveShare(remote, lambda: 0)
+
+
 def make_nats_rig() -> Rig:
     """Create a NATS rig, or skip the test if the client or server is not installed."""
     pytest.importorskip("nats")
@@ -158,6 +169,7 @@ RIG_FACTORIES: dict[str, Callable[[Path], Rig]] = {
     "simulated batches": lambda home: ViewRig(defers_writes=True),
     "folder": FolderRig,
     "folder by path": lambda home: FolderRig(home, by_descriptor=False),
+    "drive": DriveRig,
     "git": GitRig,
     "nats": lambda home: make_nats_rig(),
 }

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,7 @@ from soma_protocol.errors import ShareError, ShareUnavailableError
 from soma_registry.interface import Share, content_digest
 from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
-from tests.contract.rigs import FolderRig, MemoryRig, Rig, make_nats_rig
+from tests.contract.rigs import DriveRig, FolderRig, MemoryRig, Rig, make_nats_rig
 from tests.support.strategies import scaled_examples
 
 # With few names, the same path becomes a file, a folder and a link in turn.
@@ -154,6 +155,38 @@ class AgreementOnGit(Agreement):
         self.rigs.append(GitRig(self.home))
 
 
+class AgreementInSnapshot(Agreement):
+    """A network drive shows a process its own changes, whatever it has read ahead of them."""
+
+    @initialize()
+    def start(self) -> None:
+        self.rigs.append(rig := DriveRig(self.home))
+        self.drive = rig.drive
+        self.snapshot = ExitStack()
+        self.snapshot.enter_context(self.drive.snapshot())
+
+    def renew_snapshot(self) -> None:
+        self.snapshot.close()
+        self.snapshot.enter_context(self.drive.snapshot())
+
+    @rule(keys=st.lists(paths | paths.map("{}/".format), max_size=4))
+    def prefetch(self, keys: list[str]) -> None:
+        self.drive.prefetch(keys)
+
+    @precondition(lambda self: os.name == "posix")
+    @rule(path=paths)
+    def put_special(self, path: str) -> None:
+        super().put_special(path)
+        self.renew_snapshot()
+
+    @rule(gone=st.booleans())
+    def remove_or_restore_root(self, gone: bool) -> None:
+        super().remove_or_restore_root(gone)
+        self.renew_snapshot()
+
+
+TestAgreementInSnapshot = AgreementInSnapshot.TestCase
+TestAgreementInSnapshot.settings = settings(stateful_step_count=40)
 TestAgreementOnGit = pytest.mark.integration(AgreementOnGit.TestCase)
 # Starting git is many times slower on Windows.
 TestAgreementOnGit.settings = settings(

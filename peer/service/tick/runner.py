@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 
-from peer.bus.delivery.key_state import is_restored
+from peer.bus.delivery.key_state import is_restored, require_not_paused
 from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.local_peer import LocalPeer
@@ -19,6 +19,7 @@ from peer.service.tick.phases import run_locked_tick
 from peer.service.tick.recorder import COUNTER_NAMES, TickRecorder, log_problems, record_failed_tick
 from peer.service.tick.tidying import Tidying
 from peer.trust.governance.admissions import expects_joiners
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import (
     HomeError,
@@ -111,7 +112,10 @@ class _DrivePostponer(Postponer):
     def _repeat(self, step: Callable[[], None]) -> None:
         peer, report = self._peer, self._report
         known_count = len(report.problems)
+        if get_authorization(peer).withheld_orders:  # A later tick has found that out (HALT-7).
+            return
         try:
+            require_not_paused(peer)
             step()
         except ShareError as error:
             record_failed_tick(peer, type(error).__name__, str(error))

@@ -33,6 +33,7 @@ _LOCK_RETRY_MS = 20
 class _Step(NamedTuple):
     """A postponed step. Its `repeat` runs it again, and records a failure."""
 
+    lane: str
     batch: Batch
     repeat: Callable[[], object]
     started_ms: int
@@ -125,7 +126,7 @@ class Tidying:
         assert drive is not None
         with drive.write_behind(layout.peer_folder(peer.name), lane, self._on_written) as batch:
             step()
-        self._ticks[peer.folder].steps.append(_Step(batch, repeat, peer.clock.monotonic_ms()))
+        self._ticks[peer.folder].steps.append(_Step(lane, batch, repeat, peer.clock.monotonic_ms()))
 
     def settle(self) -> None:
         """Complete the ticks whose writes have ended or are overdue; see `finish`."""
@@ -155,8 +156,9 @@ class Tidying:
             for step in held.steps:
                 _wait_for_batch(held.peer, step.batch)
                 step.batch.run_callbacks()
-            for step in held.steps:
-                if not step.batch.is_durable:
+            failed_lanes = {step.lane for step in held.steps if not step.batch.is_durable}
+            for lane, step in {step.lane: step for step in held.steps}.items():
+                if lane in failed_lanes:  # The latest step of a lane includes the earlier ones.
                     step.repeat()
         finally:
             self._release(folder)
