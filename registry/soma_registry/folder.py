@@ -3,6 +3,8 @@
 It follows SHARE-1 to SHARE-15. Every operation resolves its path from the root again and keeps no
 handle open.
 
+For a network drive, `soma_registry.drive` wraps it and calls it from several threads.
+
 All writes go through `write_chunks`. If writing, syncing or closing fails, the file is not renamed,
 because that would publish corrupt data. A drive that does not support syncing is tolerated, and
 `peer doctor` reports it.

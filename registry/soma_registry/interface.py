@@ -58,6 +58,7 @@ Batches (see `soma_registry.batch`)
             are durable.
             Inside `snapshot` or `batch`, reads MAY show an earlier state. That state MUST be
             renewed after `SNAPSHOT_LIFETIME_MS`, so that a long tick sees a halt.
+            (A network drive defers writes only inside `write_behind`; see `soma_registry.drive`.)
 
 Errors (see `soma_protocol.errors`)
   SHARE-15  MissingError MUST mean that the name or one of its parent folders does not exist.

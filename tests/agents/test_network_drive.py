@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.store import TurnStore
 from peer.home import lock
 from peer.home.local_peer import LocalPeer, open_peer
@@ -162,6 +163,34 @@ def test_postponed_write_that_fails_is_repaired_before_the_tick_ends(team) -> No
     assert Path(team.network.share, "peers/core/heartbeat.json").is_file()
     assert Path(team.network.share, f"peers/core/receipts/{CLUSTER}/agent0.json").is_file()
     assert not list_files(team, "peers/core/inbox")
+
+
+def test_turn_that_ends_while_a_receipt_is_written_gets_a_receipt_of_its_own(team, server) -> None:
+    agent = team["agent0"]
+    team.api().send("agent0", "One.")
+    team.run()  # This creates the folder of the receipts.
+    [message_id] = team.api().send("agent0", "Two.").ids
+    with Tidying() as tidying, server.holding("write peers/agent0/receipts/*"):
+        run_monitored_tick(agent, tidying=tidying)
+        assert run_turn_in_process(agent, lambda turn: None, Peer.from_local)
+    assert agent.home.received.list_due_receipts()
+    run_monitored_tick(agent)
+    team.api().wait([message_id], "processed", timeout=1)
+
+
+def test_halt_that_arrives_during_a_slow_tick_stops_its_turn(team, started_turns, monkeypatch):
+    """HALT-5."""
+    team.api().send("agent0", "Pay the bill.")
+
+    def halt_elsewhere(*arguments: object) -> None:
+        sign_halt(team.network.signing(), "*", "a mistake")
+        shutil.rmtree(Path(team.network.home, "stewards"))
+        team.clock.advance(1_000)
+
+    monkeypatch.setattr("soma_registry.drive.reads.ORDERS_LIFETIME_MS", 0)
+    monkeypatch.setattr("peer.service.tick.phases.update_liveness", halt_elsewhere)
+    run_monitored_tick(team["agent0"])
+    assert started_turns == []
 
 
 def test_unwritable_receipt_is_reported_and_stays_due(team, server) -> None:

@@ -199,25 +199,15 @@ class Peer(PeerHandle):
 
         from peer.agents.runner.launcher import release_slot
         from peer.bus.mail.replies import wait_for_stage
-        from peer.home.marks import is_served
         from peer.home.processes.wakeups import listen_for_wakeups
         from peer.home.validation import validate_timeout
-        from peer.service.tick.request import request_tick
+        from peer.service.tick.request import Poller
 
-        peer = self.local
         news = Event()
-        news.set()  # The first tick may start the recipient's turn.
-        polled_ms = peer.clock.monotonic_ms()
+        poller = Poller(self.local, awaits_answer=stage == "answer")
 
         def sleep(seconds: float) -> None:
-            nonlocal polled_ms
-            news.wait(seconds)
-            news.clear()
-            # The same news has woken the service, which sees all but the mail in an outbox.
-            is_late = peer.clock.monotonic_ms() - polled_ms >= 1000 * seconds
-            if is_late or not is_served(peer.folder):
-                request_tick(peer)  # The shared folder may return before the timeout.
-                polled_ms = peer.clock.monotonic_ms()
+            poller.wait_and_sync(news, seconds)
             on_poll()
 
         with release_slot(self.local), listen_for_wakeups(self.local.folder, news.set):

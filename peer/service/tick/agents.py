@@ -106,10 +106,11 @@ def _tick_agents(
     certain_count: int,
     tidying: Tidying,
 ) -> None:
-    """Tick the first `certain_count` agents, and the others if they have work."""
-    for position, agent in enumerate(agents):
+    """Tick the agents that have work, and then the first `certain_count` in any case."""
+    for position, agent in sorted(enumerate(agents), key=lambda entry: entry[0] < certain_count):
         assert agent.folder is not None
         with _report_error(report):
+            tidying.settle()  # A turn's process may be waiting for its agent's lock.
             with agent.home.db.pin_data_version(), host.home.db.pin_data_version():
                 is_due = position < certain_count or _has_work(agent, host)
             if not is_due:

@@ -5,14 +5,17 @@ Such a process has no loop of ticks. It calls `request_tick` whenever it polls.
 
 from __future__ import annotations
 
+from threading import Event
+
 from peer.bus.mail.mailbox import poll_for_changes
 from peer.home.caller import Caller
 from peer.home.local_peer import LocalPeer
 from peer.home.marks import is_served
-from peer.home.storage import state_keys
+from peer.home.storage import state_keys, statistics
 from peer.service.scheduling.service import request_service
 from soma_protocol.errors import ShareError
 from soma_protocol.records import replace
+from soma_registry.drive.access import get_drive
 
 MAX_IDLE_MS = 60_000  # Ticks also retry deliveries, restart workers and notice silent peers.
 
@@ -49,6 +52,39 @@ def request_tick(peer: LocalPeer, *, in_background: bool = False) -> str:
             peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
     outage = peer.home.problems.get_outage()
     return str(outage.text) if outage else ""
+
+
+class Poller:
+    """Keeps a peer up to date for a command that waits for a receipt or an answer."""
+
+    def __init__(self, peer: LocalPeer, *, awaits_answer: bool) -> None:
+        self._peer = peer
+        self._receives_first = awaits_answer and get_drive(peer.raw_share) is not None
+        self._polled_ms = peer.clock.monotonic_ms()
+        self._is_tick_owed = True  # The first tick may start the recipient's turn.
+
+    def wait_and_sync(self, news: Event, seconds: float) -> None:
+        """Wait for news of this machine or for some time, and then have the peer ticked."""
+        peer = self._peer
+        is_owed, self._is_tick_owed = self._is_tick_owed, False
+        news.wait(0 if is_owed else seconds)
+        news.clear()
+        if is_served(peer.folder):
+            # The same news has woken the service, which sees all but the mail in an outbox.
+            if peer.clock.monotonic_ms() - self._polled_ms < 1000 * seconds:
+                return
+        elif self._receives_first and not is_owed and self._receive():
+            self._is_tick_owed = True  # If that was the answer, nobody waits for the tidying up.
+            return
+        request_tick(peer)  # The shared folder may return before the timeout.
+        self._polled_ms = peer.clock.monotonic_ms()
+
+    def _receive(self) -> bool:
+        from peer.service.tick.receiving import fetch_presence
+
+        last_row_id = statistics.get_last_item_row_id(self._peer.home.db)
+        fetch_presence(self._peer)
+        return statistics.get_last_item_row_id(self._peer.home.db) != last_row_id
 
 
 def _tick_here(peer: LocalPeer, changes: bytes, *, has_news: bool) -> str:

@@ -70,8 +70,10 @@ def run_monitored_tick(
 def _start_due_turn(peer: LocalPeer, report: TickReport) -> None:
     if report.state != "paused" and is_agent_home(peer.home):
         from peer.agents.runner.launcher import start_turn
+        from peer.agents.turns.limits import list_due_causes
 
-        if report.state == "busy":  # The other tick may have yet to read a revocation.
+        # Another tick may have yet to read a revocation, and a tick on a drive can be slow.
+        if report.state == "busy" or (get_drive(peer.raw_share) and list_due_causes(peer)):
             refresh_documents(peer)
         start_turn(peer, AGENT_TICKER)
 

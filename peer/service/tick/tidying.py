@@ -25,8 +25,9 @@ from soma_registry.drive.access import get_drive
 if TYPE_CHECKING:
     from soma_registry.drive.writes import Batch
 
-MAX_BACKGROUND_MS = 10_000  # Then a service waits for the writes, so that its watchdog sees a hang.
-MAX_POSTPONED_STEPS = 8  # For each peer. A further tick waits for them.
+MAX_SILENCE_MS = 10_000  # Then a service waits for the writes, so that its watchdog sees a hang.
+MAX_POSTPONED_STEPS = 32  # For each peer. A further tick finds it busy.
+_LOCK_ATTEMPTS = 500
 _LOCK_RETRY_MS = 20
 
 
@@ -36,7 +37,6 @@ class _Step(NamedTuple):
     lane: str
     batch: Batch
     repeat: Callable[[], object]
-    started_ms: int
 
 
 class _HeldTick:
@@ -47,6 +47,16 @@ class _HeldTick:
         self.locks = ExitStack()
         self.steps: list[_Step] = []
         self.is_marked = False
+        self._progress_count = -1
+        self._progress_ms = 0
+
+    def is_writing(self) -> bool:
+        """Return whether a step is unfinished, and the drive has lately accepted any change."""
+        now_ms = self.peer.clock.monotonic_ms()
+        if (count := sum(step.batch.progress_count for step in self.steps)) != self._progress_count:
+            self._progress_count, self._progress_ms = count, now_ms
+        is_finished = all(step.batch.finished.is_set() for step in self.steps)
+        return not is_finished and now_ms - self._progress_ms < MAX_SILENCE_MS
 
 
 class Tidying:
@@ -79,9 +89,8 @@ class Tidying:
     @contextmanager
     def lock(self, peer: LocalPeer) -> Iterator[bool]:
         """Take a peer's tick lock unless it is held here already, and yield whether that worked."""
-        if (held := self._ticks.get(peer.folder)) and len(held.steps) >= MAX_POSTPONED_STEPS:
-            self._finish_tick(peer.folder)
-        if peer.folder not in self._ticks and not self._acquire(peer):
+        held = self._ticks.get(peer.folder)
+        if not (len(held.steps) < MAX_POSTPONED_STEPS if held else self._acquire(peer)):
             yield False
             return
         try:
@@ -92,7 +101,7 @@ class Tidying:
 
     def _acquire(self, peer: LocalPeer) -> bool:
         """Take the tick lock. A process that only tidies up is awaited, as it receives nothing."""
-        for _ in range(MAX_BACKGROUND_MS // _LOCK_RETRY_MS):
+        for _ in range(_LOCK_ATTEMPTS):
             held = _HeldTick(peer)
             was_tidying = lock.is_held(peer.folder, lock.TIDY_LOCK)
             if held.locks.enter_context(lock.try_acquire(peer.folder)):
@@ -126,13 +135,12 @@ class Tidying:
         assert drive is not None
         with drive.write_behind(layout.peer_folder(peer.name), lane, self._on_written) as batch:
             step()
-        self._ticks[peer.folder].steps.append(_Step(lane, batch, repeat, peer.clock.monotonic_ms()))
+        self._ticks[peer.folder].steps.append(_Step(lane, batch, repeat))
 
     def settle(self) -> None:
-        """Complete the ticks whose writes have ended or are overdue; see `finish`."""
+        """Complete the ticks whose writes have ended or are stuck; see `finish`."""
         for folder, held in list(self._ticks.items()):
-            age_ms = held.peer.clock.monotonic_ms() - held.steps[0].started_ms
-            if age_ms >= MAX_BACKGROUND_MS or all(s.batch.finished.is_set() for s in held.steps):
+            if not held.is_writing():
                 self._finish_tick(folder)
 
     def finish(self) -> None:

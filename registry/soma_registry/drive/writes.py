@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -17,6 +17,7 @@ from soma_protocol.errors import MissingError, ShareError
 from soma_registry.drive.workers import WorkerPool
 from soma_registry.folder import FolderShare
 
+_CHUNK_BYTES = 1 << 20
 Change = tuple[str, bytes | None]  # A path and its new content, or None for its removal.
 
 
@@ -28,6 +29,7 @@ class Batch:
         changes: Those changes, in order.
         callbacks: The functions that `after_batch` was given.
         finished: Set once nothing more will be written.
+        progress_count: It grows as long as the drive accepts the changes.
         is_durable: Whether every change was made.
         is_cancelled: Set it to drop the changes that have not begun.
     """
@@ -37,9 +39,16 @@ class Batch:
         self.changes: list[Change] = []
         self.callbacks: list[Callable[[bool], None]] = []
         self.finished = threading.Event()
+        self.progress_count = 0
         self.is_durable = False
         self.is_cancelled = False
         self.on_finish = on_finish
+
+    def iter_chunks(self, data: bytes) -> Iterator[bytes]:
+        """Yield a file in pieces, so that a slow drive is not taken for a hung one."""
+        for start in range(0, len(data), _CHUNK_BYTES):
+            self.progress_count += 1
+            yield data[start : start + _CHUNK_BYTES]
 
     def run_callbacks(self) -> None:
         """Report the outcome to each callback once, in the calling thread."""
@@ -105,13 +114,14 @@ class WriteQueue:
         if batch.is_cancelled:
             return False
         self._share.on_progress()
+        batch.progress_count += 1
         written = None
         try:
             if data is None:
                 with suppress(MissingError):
                     self._share.remove(path)
             else:
-                self._share.write(path, data)
+                self._share.write_chunks(path, batch.iter_chunks(data))
                 written = data
         finally:
             self._on_change(path, written)

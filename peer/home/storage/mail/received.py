@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from soma_protocol.messages import Item
     from soma_protocol.page import PageHeader, Stream
 
+_BEING_WRITTEN = 2  # The `is_due` of a receipt that is signed, but not yet durable.
+
 
 @record(frozen=False)
 class IncomingStream:
@@ -680,8 +682,12 @@ class ReceivedStore(Store):
         return self._db.read_int("SELECT seq FROM outgoing_receipt WHERE author = ?", author)
 
     def allocate_receipt_number(self, author: str) -> int:
-        """Increment and return the number of the receipt for an author."""
-        self._db.write("UPDATE outgoing_receipt SET seq = seq + 1 WHERE author = ?", author)
+        """Increment and return the number of the receipt for an author, which stays due."""
+        self._db.write(
+            "UPDATE outgoing_receipt SET seq = seq + 1, is_due = ? WHERE author = ?",
+            _BEING_WRITTEN,
+            author,
+        )
         return self.get_receipt_number(author)
 
     def cancel_receipt(self, author: str) -> None:
@@ -693,15 +699,18 @@ class ReceivedStore(Store):
     def mark_receipt_written(self, author: str, number: int, digest: bytes) -> None:
         """Record that a receipt was published, unless a later number has been allocated since.
 
+        It stays due if it was scheduled again meanwhile, as by a turn that has ended.
+
         Args:
             author: The full address of the author that the receipt is for.
             number: The receipt's number.
             digest: The digest of the published file.
         """
         self._db.write(
-            "UPDATE outgoing_receipt SET is_due = 0, is_urgent = 0, published_digest = ?"
-            " WHERE author = ? AND seq = ?",
+            "UPDATE outgoing_receipt SET published_digest = ?1, is_due = is_due NOT IN (0, ?2),"
+            " is_urgent = is_urgent AND is_due <> ?2 WHERE author = ?3 AND seq = ?4",
             digest,
+            _BEING_WRITTEN,
             author,
             number,
         )
