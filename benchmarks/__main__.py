@@ -20,6 +20,7 @@ BENCHMARKS = (
     "daemon",
     "dashboard",
     "delivery",
+    "drive",
     "backlog",
     "attachments",
     "backup",
