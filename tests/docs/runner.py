@@ -83,8 +83,10 @@ class PageShell:
         id_map: The actual ID for each documented ID that has appeared so far.
     """
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, *, allows_service: bool = False) -> None:
+        """Start the shell. With `allows_service`, commands may start the service on demand."""
         self.home = home
+        self._allows_service = allows_service
         self.id_map: dict[str, str] = {}
         path = [str(home.parent / "bin"), os.path.dirname(sys.executable), "/usr/bin:/bin"]
         environment = {
@@ -147,10 +149,8 @@ class PageShell:
         if is_interrupted := expected.endswith("^C"):
             command = f"INTERRUPTED=1 timeout --signal=INT 3 {command}"
         output, exit_code = self.run_command(command)
-        # The pages show each tick and its output, so no service may tick in between.
-        for directory, _, names in os.walk(self.home):
-            if SCHEDULED in names:
-                os.unlink(os.path.join(directory, SCHEDULED))
+        if not self._allows_service:
+            self._prevent_service()
         output = output.rstrip("\n") + ("\n^C" if is_interrupted else "")
         may_fail = is_interrupted or any(line.startswith("peer: ") for line in step.expected_lines)
         if exit_code != 0 and not may_fail:
@@ -165,6 +165,12 @@ class PageShell:
         refreshed = refresh_output(step.expected_lines, output)
         # If no documented line changed, the command prints new lines, so show all of its output.
         return output if refreshed == expected else refreshed
+
+    def _prevent_service(self) -> None:
+        """Keep a service from ticking, because the pages show each tick and its output."""
+        for directory, _, names in os.walk(self.home):
+            if SCHEDULED in names:
+                os.unlink(os.path.join(directory, SCHEDULED))
 
     def close(self) -> None:
         """Exit the shell and wait for it."""
@@ -259,15 +265,21 @@ def _create_base_directory() -> Path:
     """Create the temporary directory of this process, with the stub commands in `bin`."""
     base = Path(tempfile.mkdtemp(prefix="docs-"))
     atexit.register(shutil.rmtree, base, ignore_errors=True)
-    (base / "bin").mkdir()
-    scripts = {
-        "peer": _PEER_SCRIPT.format(
-            python_path=str(ROOT), python=sys.executable, socket=fork_server.start_server()
-        ),
-        "crontab": _CRONTAB_SCRIPT,
-        "systemctl": _SYSTEMCTL_SCRIPT,
-    }
-    for name, script in scripts.items():
-        (base / "bin" / name).write_text(script)
-        (base / "bin" / name).chmod(0o755)
+    install_scheduler_stubs(base)
+    client = _PEER_SCRIPT.format(
+        python_path=str(ROOT), python=sys.executable, socket=fork_server.start_server()
+    )
+    _install_script(base / "bin/peer", client)
     return base
+
+
+def install_scheduler_stubs(base: Path) -> None:
+    """Create `bin` with the stub schedulers, for the shells whose homes are in this directory."""
+    (base / "bin").mkdir()
+    _install_script(base / "bin/crontab", _CRONTAB_SCRIPT)
+    _install_script(base / "bin/systemctl", _SYSTEMCTL_SCRIPT)
+
+
+def _install_script(path: Path, script: str) -> None:
+    path.write_text(script)
+    path.chmod(0o755)
