@@ -64,7 +64,7 @@ def prefetch_pages(share: Share, owner: str) -> None:
     """On a network drive, start to list an inbox and to read its first pages."""
 
     def select(names: list[str]) -> list[str]:
-        pages = sorted(filter(None, map(layout.parse_inbox_file_name, names)))
+        pages = sorted(filter(None, map(layout.parse_inbox_file_name, filter(is_listed, names))))
         return [page_path(owner, page) for page in pages[:PREFETCH_WINDOW]]
 
     if drive := get_drive(share):

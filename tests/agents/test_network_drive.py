@@ -13,7 +13,6 @@ import pytest
 
 from peer import Peer
 from peer.agents.turn import run_turn_in_process
-from peer.agents.turns.store import TurnStore
 from peer.home import lock
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
@@ -50,7 +49,7 @@ def started_turns(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     names: list[str] = []
 
     def start_turn(peer: LocalPeer, ticker: str) -> None:
-        if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("pending"):
+        if get_authorization(peer).may_act and homes.list_unhandled_causes(peer):
             names.append(peer.name)
 
     monkeypatch.setattr("peer.agents.runner.launcher.start_turn", start_turn)
@@ -117,13 +116,13 @@ def test_turn_starts_before_the_tidying_up_for_which_the_lock_stays_held(
         tidying.settle()
         assert lock.is_held(agent.folder, lock.TICK_LOCK)
         assert list_files(team, "peers/agent0/inbox")  # No page goes before its receipt.
-        assert agent.home.received.list_due_receipts()
+        assert homes.list_due_receipts(agent)
         team.clock.advance(1_000)
         with server.holding("remove *"):
             assert run_monitored_tick(agent, tidying=tidying).state == "idle"
     assert not lock.is_held(agent.folder, lock.TICK_LOCK)
     assert not list_files(team, "peers/agent0/inbox")
-    assert not agent.home.received.list_due_receipts()
+    assert not homes.list_due_receipts(agent)
     heartbeat = Path(team.network.share, layout.heartbeat_path("agent0")).read_bytes()
     assert heartbeat == homes.get_value(agent, state_keys.HEARTBEAT)
 
@@ -173,7 +172,7 @@ def test_turn_that_ends_while_a_receipt_is_written_gets_a_receipt_of_its_own(tea
     with Tidying() as tidying, server.holding("write peers/agent0/receipts/*"):
         run_monitored_tick(agent, tidying=tidying)
         assert run_turn_in_process(agent, lambda turn: None, Peer.from_local)
-    assert agent.home.received.list_due_receipts()
+    assert homes.list_due_receipts(agent)
     run_monitored_tick(agent)
     team.api().wait([message_id], "processed", timeout=1)
 
@@ -199,7 +198,7 @@ def test_unwritable_receipt_is_reported_and_stays_due(team, server) -> None:
     server.errors["write peers/core/receipts/*"] = ShareDeniedError("it is read-only")
     [problem] = run_monitored_tick(team["core"]).problems
     assert "receipt for agent0" in problem
-    assert team["core"].home.received.list_due_receipts()
+    assert homes.list_due_receipts(team["core"])
 
 
 def test_unwritable_heartbeat_fails_every_tick_as_one_outage(team, server) -> None:
@@ -211,7 +210,7 @@ def test_unwritable_heartbeat_fails_every_tick_as_one_outage(team, server) -> No
         with pytest.raises(ShareFullError):
             tick_peer(host)
         assert homes.get_value(host, state_keys.LAST_TICK_RESULT) == "failed"
-        starts.add(host.home.problems.get_outage().since_ms)
+        starts.add(homes.get_outage(host).since_ms)
     assert len(starts) == 1
     assert not any(lock.is_held(team[name].folder, lock.TICK_LOCK) for name in ("core", *NAMES))
 
@@ -248,7 +247,7 @@ def test_service_gets_a_page_of_its_machine_before_the_drive_has_it(team, server
             assert not state.done()
         assert state.result() == "delivered"
     run_monitored_tick(team["agent0"])
-    assert len(team["agent0"].home[TurnStore].list_causes("pending")) == 1
+    assert len(homes.list_unhandled_causes(team["agent0"])) == 1
     assert not list_files(team, "peers/agent0/inbox")
 
 

@@ -315,6 +315,8 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # All module-level mutable state. The caches hold results of pure functions, so they cannot change
 # behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
+    # The limit on operations in flight holds for the whole process.
+    "registry/soma_registry/drive/workers.py": {"get_pool"},
     "peer/home/caller.py": {"_turn_paths"},  # Each thread has its own entry, while it runs a tool.
     "peer/engines/api/__main__.py": {"open_tool_process"},  # It is local to one job.
     "peer/interfaces/operation.py": {"_has_literal", "_operations"},

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import cache
 
+from soma_protocol.errors import SomaError
 from soma_registry.platform import get_open_file_limit
 
 MAX_IN_FLIGHT = 64  # For each process and drive. A Linux NFS client has this many session slots.
@@ -24,25 +25,27 @@ class Job[T]:
         self._work = work
         self._claim = threading.Lock()
         self._finished = threading.Event()
-        self._error: BaseException | None = None
+        self._results: list[T] = []
+        self._error: Exception = RuntimeError("a worker has crashed; see its traceback")
 
     def run(self) -> None:
         """Make the call, unless another thread has begun it."""
         if not self._claim.acquire(blocking=False):
             return
         try:
-            self._result = self._work()
-        except BaseException as error:  # noqa: BLE001  # `wait` raises it.
+            self._results.append(self._work())
+        except (OSError, SomaError) as error:
             self._error = error
-        self._finished.set()
+        finally:
+            self._finished.set()
 
     def wait(self) -> T:
         """Return the call's result, or raise its exception."""
         self.run()
         self._finished.wait()
-        if self._error is not None:
+        if not self._results:
             raise self._error
-        return self._result
+        return self._results[0]
 
 
 class WorkerPool:
@@ -54,7 +57,7 @@ class WorkerPool:
         self._lock = threading.Lock()
 
     def submit(self, work: Callable[[], object]) -> None:
-        """Queue a call, which must not raise."""
+        """Queue a call, which handles its own errors."""
         with self._lock:
             if not self._free_count:
                 self._queue.append(work)
