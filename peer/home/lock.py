@@ -19,7 +19,7 @@ from peer.platform.locks import is_locked, try_lock
 from soma_protocol.errors import SomaError
 
 TICK_LOCK = "lock"
-TIDY_LOCK = "tidy.lock"  # Held with the tick lock by a tick that has only its last writes left.
+TIDY_LOCK = "tidy.lock"  # Held with the tick lock while the last writes of a tick follow.
 DAEMON_LOCK = "run.lock"  # Held by the service for each peer that it runs.
 SERVICE_LOCK = "service.lock"  # In the home. Held by the service.
 SIGNING_LOCK = "sign.lock"

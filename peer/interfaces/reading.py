@@ -31,8 +31,9 @@ def list_inbox(
     """Return direct and broadcast messages, oldest first, without marking them as read.
 
     New messages are received first, for at most two seconds, unless a tick is already receiving
-    them. If that fails or times out, the peer's `warning` is set and the stored messages are
-    returned. An agent does not get the messages of other sessions.
+    them. A tick that is only finishing its writes is awaited. If receiving fails or times out, the
+    peer's `warning` is set and the stored messages are returned. An agent does not get the messages
+    of other sessions.
 
     Args:
         peer: The reader.
@@ -77,10 +78,10 @@ def _receive_new(peer: PeerHandle) -> str | None:
     """Receive new messages for at most `RECEIVE_TIMEOUT_MS`, and return why some may be missing."""
     if (drive := peer.drive) is None:
         return _poll_and_receive(peer, None)
-    from soma_registry.inbox import prefetch_pages
+    from soma_registry.inbox import prefetch_inbox
 
     with drive.snapshot():
-        prefetch_pages(drive, peer.name)
+        prefetch_inbox(drive, peer.name)
         return _poll_and_receive(peer, drive)
 
 

@@ -60,7 +60,7 @@ def list_inbox(
     return InboxListing(pages, page_count - len(pages), junk_count)
 
 
-def prefetch_pages(share: Share, owner: str) -> None:
+def prefetch_inbox(share: Share, owner: str) -> None:
     """On a network drive, start to list an inbox and to read its first pages."""
 
     def select(names: list[str]) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from collections import Counter
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pytest
 
 from peer import Peer
 from peer.agents.turn import run_turn_in_process
+from peer.bus.delivery.write_heartbeat import publish_current_heartbeat
 from peer.home import lock
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
@@ -25,9 +27,10 @@ from peer.service.tick.hosts import tick_peer
 from peer.service.tick.runner import IDLE_AGENTS_PER_TICK, run_monitored_tick
 from peer.service.tick.tidying import Tidying
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.errors import ShareDeniedError, ShareFullError
+from soma_protocol.errors import ShareDeniedError, ShareFullError, ShareUnavailableError
 from soma_registry import layout
 from soma_registry.drive.access import share_reads
+from soma_registry.memory import MemoryShare
 from tests.support import homes
 from tests.support.file_server import FileServer
 from tests.support.network import CLUSTER
@@ -177,19 +180,35 @@ def test_turn_that_ends_while_a_receipt_is_written_gets_a_receipt_of_its_own(tea
     team.api().wait([message_id], "processed", timeout=1)
 
 
-def test_halt_that_arrives_during_a_slow_tick_stops_its_turn(team, started_turns, monkeypatch):
-    """HALT-5."""
+def test_halt_that_arrives_after_the_round_has_begun_stops_the_turn(team, started_turns) -> None:
+    """HALT-5, TICK-8."""
+    agent = team["agent0"]
     team.api().send("agent0", "Pay the bill.")
-
-    def halt_elsewhere(*arguments: object) -> None:
+    with share_reads(agent.raw_share):
+        assert agent.raw_share.list_names(layout.ORDERS, 9) == []
         sign_halt(team.network.signing(), "*", "a mistake")
-        shutil.rmtree(Path(team.network.home, "stewards"))
-        team.clock.advance(1_000)
-
-    monkeypatch.setattr("soma_registry.drive.reads.ORDERS_LIFETIME_MS", 0)
-    monkeypatch.setattr("peer.service.tick.phases.update_liveness", halt_elsewhere)
-    run_monitored_tick(team["agent0"])
+        shutil.rmtree(Path(team.network.home, "stewards"))  # As if it were on another machine.
+        run_monitored_tick(agent)
     assert started_turns == []
+
+
+def test_late_heartbeat_does_not_hide_what_a_command_has_published_meanwhile(team, server) -> None:
+    host, path = team["core"], layout.heartbeat_path("core")
+    command = open_peer(host.folder, host.identity, clock=team.clock, share=MemoryShare())
+    with closing(command.home), Tidying() as tidying, server.holding(f"write {path}"):
+        run_monitored_tick(host, tidying=tidying)
+        command.raw_share.make_folder("peers/core")
+        seq = publish_current_heartbeat(command, halted=False)  # As if it had overtaken the tick's.
+    assert json.loads(Path(team.network.share, path).read_bytes())["signed"]["seq"] > seq
+
+
+def test_postponed_write_that_outlasts_a_deadline_is_recorded_as_a_failed_tick(team, server):
+    """TICK-5: a bridge has a deadline in place of a watchdog."""
+    peer = open_peer(team["core"].folder, team["core"].identity)
+    with closing(peer.home), server.holding("write *"), pytest.raises(ShareUnavailableError):
+        run_monitored_tick(peer.with_deadline(peer.clock.monotonic_ms() + 1_000))
+    assert homes.get_value(team["core"], state_keys.LAST_TICK_RESULT) == "failed"
+    assert not lock.is_held(team["core"].folder, lock.TICK_LOCK)
 
 
 def test_unwritable_receipt_is_reported_and_stays_due(team, server) -> None:

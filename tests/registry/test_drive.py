@@ -161,15 +161,27 @@ def test_batch_stops_at_its_first_error_and_is_never_sent_later(mount: Mount) ->
     share, outcomes = mount.share, list[bool]()
     (mount.root / "f/page").touch()
     mount.server.errors["write f/receipt"] = ShareDeniedError("it is read-only")
-    with share.write_behind("f", "mail", lambda: None) as batch:
-        share.write("f/receipt", b"x")
-        share.remove("f/page")
-    assert batch.finished.wait(10)
+    with mount.server.holding("write *"):
+        with share.write_behind("f", "mail", lambda: None):
+            share.write("f/receipt", b"x")
+            share.remove("f/page")
+        with share.write_behind("f", "mail", lambda: None) as batch:
+            share.write("f/built-on-it", b"x")
+    batch.wait()
     with suppress(HomeError), share.write_behind("f", "mail", lambda: None):
         share.write("f/unsure", b"x")
         share.after_batch(outcomes.append)
         raise HomeError("the disk is full")
     assert (batch.is_durable, outcomes, share.list_names("f", 9)) == (False, [False], ["page"])
+
+
+def test_batch_is_written_although_every_worker_is_stuck_in_an_earlier_mount(mount: Mount) -> None:
+    with mount.server.holding("read *"), mount.share.snapshot():
+        mount.share.prefetch(f"f/{number}" for number in range(MAX_IN_FLIGHT))
+        with mount.share.write_behind("f", "mail", lambda: None) as batch:
+            mount.share.write("f/receipt", b"x")
+        batch.wait()
+        assert (mount.root / "f/receipt").exists()
 
 
 def test_page_in_flight_is_visible_on_its_machine_for_a_short_time(mount: Mount) -> None:

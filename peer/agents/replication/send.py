@@ -2,7 +2,7 @@
 
 The parts of an update are written first, then the sender's record of it, then the manifest, and
 obsolete parts are deleted last. A kill therefore leaves a readable manifest, and the next call
-completes the rest.
+completes the rest. On a network drive the record can precede the parts, so each call lists them.
 """
 
 from __future__ import annotations

@@ -203,6 +203,12 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     return _find_queue_time(peer) is not None and _count_running_turns(peer) < MAX_RUNNING_TURNS
 
 
+def has_due_process(peer: LocalPeer) -> bool:
+    """Return whether `start_turn` would start a turn, a check or the sender of a call."""
+    is_turn_due = _find_queue_time(peer) is not None
+    return is_turn_due or bool(call_states.list_due_calls(peer) or list_due_checks(peer))
+
+
 def _find_queue_time(peer: LocalPeer) -> int | None:
     """Return since when an agent's next turn has been due, or None if it cannot begin one."""
     due = list_due_causes(peer)

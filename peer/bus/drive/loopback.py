@@ -1,4 +1,4 @@
-"""Pass a page to a peer of the same machine without waiting for a network drive (SHARE-23)."""
+"""Pass a page to a peer of the same machine without waiting for a network drive (SHARE-24)."""
 
 from __future__ import annotations
 

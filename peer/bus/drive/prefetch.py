@@ -59,7 +59,7 @@ def prefetch_for_receiving(peer: LocalPeer) -> None:
         return
     from peer.trust.governance.refresh import iter_document_keys  # `peer send` rarely needs it.
 
-    inbox.prefetch_pages(peer.raw_share, peer.name)
+    inbox.prefetch_inbox(peer.raw_share, peer.name)
     drive.prefetch(iter_document_keys(peer))
     if is_pinned(peer):
         drive.prefetch(iter_receipt_keys(peer, peer.home.sent.list_pending_audiences()))

@@ -73,8 +73,8 @@ class DashboardSync:
         """Bring the home up to date, and return the reason if that is impossible."""
         with self._open_peer() as peer:
             refresh_views(peer.local)
-            refresh_copies(peer.local)
+            warning = refresh_copies(peer.local)
             paths, self._visible_pages = self._visible_pages, set()
             for page_set in PAGES.load_all():
                 page_set.sync(peer, paths)
-            return request_tick(peer.local)
+            return request_tick(peer.local) or warning or ""

@@ -8,7 +8,7 @@ host.
 from __future__ import annotations
 
 from collections.abc import Callable, Set
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, NamedTuple
@@ -124,6 +124,8 @@ class HostedAgents:
     def _tick(self, folder: str) -> None:
         agent = self._agents[folder]
         agent.peer.next_tick_ms = self._host.next_tick_ms
+        with suppress(HomeError):  # The next tick of that peer reports it.
+            self._tidying.settle()  # Commands may be waiting for the locks of earlier ticks.
         try:
             agent.scanner.has_new_files()  # Files that arrive during the tick then count as new.
             if run_monitored_tick(agent.peer, tidying=self._tidying).state == "busy":
@@ -207,8 +209,9 @@ class HostedAgents:
         return self._agents[folder]
 
     def _close_agent(self, folder: str) -> None:
-        self._tidying.finish()
-        self._agents.pop(folder).peer.home.close()
+        agent = self._agents.pop(folder).peer
+        with closing(agent.home), suppress(SomaError):  # A failed write is recorded in its home.
+            self._tidying.finish(agent)
 
     def close(self) -> None:
         """Close the agents' databases, end the prepared process, and stop watching folders."""

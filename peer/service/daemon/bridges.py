@@ -6,6 +6,7 @@ forwards in both directions. Trouble in a linked cluster's folder never stops th
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -61,8 +62,10 @@ class _BridgeEnd:
 class HostedBridges:
     """The bridges that one daemon runs, which may include its own peer."""
 
-    def __init__(self, host: LocalPeer) -> None:
+    def __init__(self, host: LocalPeer, release_host: Callable[[], None] = lambda: None) -> None:
+        """Open no bridge yet. `release_host` frees the host's tick lock, which a bridge needs."""
         self._host = host
+        self._release_host = release_host
         self._host_feeds = AlertScanner(host, is_bridge=True)
         self._ends: dict[str, _BridgeEnd] = {}  # By identity directory.
         self._retry_at_ms: dict[str, int] = {}
@@ -87,9 +90,9 @@ class HostedBridges:
         started_ms = clock.monotonic_ms()
         if started_ms < self._next_poll_ms:
             return
-        if started_ms >= self._next_update_ms and list_bridge_folders(
-            self._host, include_remote=True
-        ):
+        if has_bridges := bool(list_bridge_folders(self._host, include_remote=True)):
+            self._release_host()
+        if has_bridges and started_ms >= self._next_update_ms:
             with suppress(SomaError):  # The host's own tick reports an outage.
                 update_links(self._host)
             self._next_update_ms = clock.monotonic_ms() + LINK_UPDATE_INTERVAL_MS

@@ -13,6 +13,7 @@ failed tick, and the retries are not recorded.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from peer.bus.delivery import pushes
 from peer.home.config.settings import RunSettings
@@ -34,7 +35,7 @@ from peer.service.tick.channels import should_start_resident
 from peer.service.tick.recorder import record_failed_tick
 from peer.service.tick.runner import run_monitored_tick
 from peer.service.tick.tidying import Tidying
-from soma_protocol.errors import ShareError
+from soma_protocol.errors import HomeError, ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 from soma_registry.drive.access import get_drive, share_reads
 
@@ -93,7 +94,9 @@ class DaemonLoop:
         self._scanner = FolderScanner(peer, notifier if isinstance(notifier, FeedTracker) else None)
         self._tidying = Tidying(waiter.wake)
         self._agents = HostedAgents(peer, waiter.wake, self._tidying)
-        self._bridges = HostedBridges(peer)
+        self._bridges = HostedBridges(
+            peer, partial(self._tidy_up, partial(self._tidying.finish, peer))
+        )
         self._unsent = UnsentMonitor(peer.home.db)
         self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
         self._next_scan_ms = 0  # The next periodic scan.
@@ -144,7 +147,7 @@ class DaemonLoop:
             snapshot_ms = self._peer.clock.wall_ms() if get_drive(self._peer.raw_share) else None
             with share_reads(self._peer.raw_share):
                 if reason := reason or self._get_tick_reason():
-                    self._tick(reason)
+                    self._tick(reason, snapshot_ms)
                 if not self._outage_backoff_ms:
                     self._bridges.tick_due()
                 has_ticked = self._tick_agents(snapshot_ms) or reason is not None
@@ -168,8 +171,8 @@ class DaemonLoop:
         The rests are for floods of files, and a file cannot send a wakeup.
         """
         is_woken, self._is_woken = self._is_woken, False
-        is_resting = not (self._outage_backoff_ms or self._deferred_reason)
-        if is_woken and is_resting and get_drive(self._peer.raw_share):
+        must_wait = self._outage_backoff_ms or self._deferred_reason
+        if is_woken and not must_wait and get_drive(self._peer.raw_share):
             self._cooldown_until_ms = self._earliest_scan_ms = 0
 
     def _tidy_up(self, complete_ticks: Callable[[], None]) -> None:
@@ -177,6 +180,8 @@ class DaemonLoop:
             complete_ticks()
         except ShareError as error:
             self._handle_outage(error)
+        except HomeError:
+            pass  # The next tick of that peer reports it, and one agent must not stop the others.
 
     @property
     def scan_interval_ms(self) -> int:
@@ -313,7 +318,7 @@ class DaemonLoop:
                 poll_interval_ms=self.refresh_interval_ms,
             )
 
-    def _tick(self, reason: str) -> None:
+    def _tick(self, reason: str, snapshot_ms: int | None) -> None:
         """Run one tick, then update the schedule, the watches and the backoffs."""
         peer = self._peer
         started_ms = self._now_ms()
@@ -342,7 +347,7 @@ class DaemonLoop:
             self._agents.schedule_all()
             self._bridges.schedule_all()
         self._restart_schedule()
-        self._last_tick_wall_ms = wall_ms
+        self._last_tick_wall_ms = snapshot_ms or wall_ms
         self._last_tick_ms = started_ms
         self._paces = [hooks.get_pace(peer) for hooks in list_hooks(ServiceHooks)]
         self._scans_often = _may_scan_often(peer) and any(

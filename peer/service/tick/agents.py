@@ -96,7 +96,7 @@ def _prefetch_for_agents(agents: list[LocalPeer], certain_count: int) -> None:
             if position < certain_count:
                 prefetch_for_tick(agent)
             else:
-                inbox.prefetch_pages(agent.raw_share, agent.name)
+                inbox.prefetch_inbox(agent.raw_share, agent.name)
 
 
 def _tick_agents(

@@ -6,10 +6,12 @@ them, so it imports little. The stages are, in order:
 - `processed`: the handlers have processed the received items.
 - `sending`: the last chance to add to this tick's pages and heartbeat.
 - `retention`: once a day, after the core has deleted its old data.
-- `written`: the pages, the receipts and the heartbeat have been written. On a network drive, the
-  last two may be on their way until after `ended`; see `peer.service.tick.tidying`.
+- `written`: the pages, the receipts and the heartbeat have been written.
 - `ended`: the tick lock is free again. Only `peer tick` and `peer run` have this stage, even after
   a tick that failed or did not start. Its jobs have no `authorization`, so they cannot have `acts`.
+
+On a network drive, the receipts and the heartbeat may still be on their way in the last two stages,
+and the lock is held until they have arrived; see `peer.service.tick.tidying`.
 """
 
 from __future__ import annotations
@@ -37,8 +39,16 @@ class Postponer:
     def release_waiters(self) -> None:
         """Note that the tick has only writes left, so that a turn or a person could go on."""
 
-    def postpone(self, lane: str, step: Callable[[], None]) -> None:
-        """Run a step that can be repeated. The writes of one lane are made in order."""
+    def postpone(
+        self, lane: str, step: Callable[[], None], is_outdated: Callable[[], bool] = bool
+    ) -> None:
+        """Run a step that can be repeated.
+
+        Args:
+            lane: The writes of one lane are made in order.
+            step: Makes the writes.
+            is_outdated: Returns whether a late write may have replaced a newer one.
+        """
         step()
 
 

@@ -53,7 +53,7 @@ from peer.trust.governance.authorization import (
 from peer.trust.governance.escalations import send_escalations
 from peer.trust.members import find_epoch, list_inbox_machines
 from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
+from soma_protocol.errors import HumanNeededError, ShareError, ShareUnavailableError, SomaError
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, describe_halts
 from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder
@@ -411,11 +411,14 @@ def _write_results(tick: Tick) -> None:
             )
     must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)
     previous_seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
-    with get_batching(peer.share).batch():
-        _write_files(tick)
-    seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
-    pushes.update_deadline(peer, has_pushed=seq != previous_seq)
-    report.seq = seq
+    try:
+        with get_batching(peer.share).batch():
+            _write_files(tick)
+    except ShareError:
+        report.seq = 0  # The heartbeat was not published.
+        raise
+    report.seq = report.seq or previous_seq
+    pushes.update_deadline(peer, has_pushed=report.seq != previous_seq)
     if must_truncate and peer.should_continue():
         truncate_history(peer)
 
@@ -440,7 +443,12 @@ def _write_files(tick: Tick) -> None:
         withdraw_compromised_pages(peer, report)
         apply_retention(tick)
     if is_due or batching.has_deferred_writes():
-        tick.postponer.postpone("heartbeat", partial(_announce, tick))
+        tick.postponer.postpone(
+            "heartbeat",
+            partial(_announce, tick),
+            # A command that publishes signs a heartbeat without the tick lock.
+            is_outdated=lambda: peer.home.state.get(state_keys.HEARTBEAT_SEQ) != report.seq,
+        )
 
 
 def _acknowledge(tick: Tick, *, is_due: bool) -> None:
@@ -456,7 +464,7 @@ def _acknowledge(tick: Tick, *, is_due: bool) -> None:
 
 
 def _announce(tick: Tick) -> None:
-    publish_current_heartbeat(tick.peer, halted=tick.authorization.halted)
+    tick.report.seq = publish_current_heartbeat(tick.peer, halted=tick.authorization.halted)
 
 
 def _exchange_copies(peer: LocalPeer, report: TickReport, *, may_write: bool) -> None:

@@ -14,6 +14,7 @@ from peer.bus.drive.prefetch import prefetch_for_receiving
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.tick_report import TickReport
 from peer.trust.governance import refresh
 from peer.trust.governance.authorization import (
@@ -40,7 +41,7 @@ def receive_only(peer: LocalPeer) -> bool:
         ShareError: The shared folder failed.
     """
     for _ in range(SHARE_TIMEOUT_MS // LOCK_RETRY_MS):
-        was_tidying = lock.is_held(peer.folder, lock.TIDY_LOCK)  # That tick receives nothing more.
+        was_tidying = lock.is_held(peer.folder, lock.TIDY_LOCK)
         with lock.try_acquire_briefly(peer.folder) as acquired:
             if acquired:
                 return _receive_while_locked(peer)
@@ -110,7 +111,8 @@ def fetch_presence(peer: LocalPeer) -> bool:
 
 def refresh_presence(peer: LocalPeer) -> str | None:
     """Run `fetch_presence` for a command that lists something, and return a warning if it fails."""
-    # Another command or `peer status` explains why a peer that is not a member reads nothing.
-    if fetch_presence(peer) or get_authorization(peer).member is None:
+    if fetch_presence(peer):
         return None
-    return "the shared folder was not read in time, so this may be incomplete or out of date"
+    if peer.home.state.has(state_keys.PAUSE_REASON, state_keys.HAS_LEFT):
+        return None  # Such a peer reads nothing, and `peer status` says why.
+    return "could not read the shared folder in time, so this may be incomplete or out of date"

@@ -16,7 +16,7 @@ from peer.home.tick_report import TickReport
 from peer.service.tick.channels import CHANNEL_JOBS
 from peer.service.tick.jobs import Postponer, Tick
 from peer.service.tick.phases import run_locked_tick
-from peer.service.tick.recorder import COUNTER_NAMES, TickRecorder, log_problems, record_failed_tick
+from peer.service.tick.recorder import COUNTER_NAMES, TickRecorder, log_problems
 from peer.service.tick.tidying import Tidying
 from peer.trust.governance.admissions import expects_joiners
 from peer.trust.governance.authorization import get_authorization
@@ -24,9 +24,9 @@ from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import (
     HomeError,
     HumanNeededError,
-    ShareError,
 )
 from soma_registry.drive.access import get_drive
+from soma_registry.steward_documents import LISTING_KEYS
 
 IDLE_AGENTS_PER_TICK = 3  # A tick of a host renews the heartbeats of this many agents.
 AGENT_TICKER = "peer.service.tick.agents"  # The `Ticker` of the processes that a tick starts.
@@ -53,14 +53,15 @@ def run_monitored_tick(
     report = TickReport(peer.name)
     try:
         with nullcontext(tidying) if tidying else Tidying() as ticks:
+            postponer = _DrivePostponer(peer, report, ticks)
             with ticks.lock(peer) as acquired:
                 if acquired:
                     with TickRecorder(peer, report, is_retry=is_retry):
-                        postponer = _DrivePostponer(peer, report, ticks)
                         run_locked_tick(peer, report, tick_linked, postponer)
                 else:
                     report.state = "busy"
-            _start_due_turn(peer, report)
+            if not postponer.is_postponing:
+                _start_due_turn(peer, report)
     finally:
         _wake_waiting_processes(peer, report)
         _start_background_work(Tick(peer, report, is_alone=is_alone))
@@ -69,11 +70,15 @@ def run_monitored_tick(
 
 def _start_due_turn(peer: LocalPeer, report: TickReport) -> None:
     if report.state != "paused" and is_agent_home(peer.home):
-        from peer.agents.runner.launcher import start_turn
-        from peer.agents.turns.limits import list_due_causes
+        from peer.agents.runner.launcher import has_due_process, start_turn
 
-        # Another tick may have yet to read a revocation, and a tick on a drive can be slow.
-        if report.state == "busy" or (get_drive(peer.raw_share) and list_due_causes(peer)):
+        if (drive := get_drive(peer.raw_share)) and has_due_process(peer):
+            # The orders were listed for the whole round, perhaps before this tick began (HALT-5).
+            drive.forget(*LISTING_KEYS)
+            drive.prefetch(LISTING_KEYS)
+            peer.last_polled_ms.clear()
+            refresh_documents(peer)
+        elif report.state == "busy":  # The other tick may have yet to read a revocation.
             refresh_documents(peer)
         start_turn(peer, AGENT_TICKER)
 
@@ -90,24 +95,25 @@ class _DrivePostponer(Postponer):
         self._peer = peer
         self._report = report
         self._tidying = tidying
-        self._is_postponing = False
+        self.is_postponing = False
 
     def release_waiters(self) -> None:
         """Wake the processes that wait for the tick's news, and start the turn that is due."""
         peer = self._peer
         # Only a tick whose writes have succeeded may end an outage.
-        self._is_postponing = (
-            bool(get_drive(peer.raw_share)) and not peer.home.problems.get_outage()
-        )
-        if self._is_postponing:
+        self.is_postponing = bool(get_drive(peer.raw_share)) and not peer.home.problems.get_outage()
+        if self.is_postponing:
             self._tidying.begin(peer)
             _wake_waiting_processes(peer, self._report)
             _start_due_turn(peer, self._report)
 
-    def postpone(self, lane: str, step: Callable[[], None]) -> None:
+    def postpone(
+        self, lane: str, step: Callable[[], None], is_outdated: Callable[[], bool] = bool
+    ) -> None:
         """Run a step, and leave its writes to `Tidying`."""
-        if self._is_postponing:
-            self._tidying.postpone(self._peer, lane, step, partial(self._repeat, step))
+        if self.is_postponing:
+            repeat = partial(self._repeat, step)
+            self._tidying.postpone(self._peer, lane, step, repeat, is_outdated)
         else:
             step()
 
@@ -119,9 +125,6 @@ class _DrivePostponer(Postponer):
         try:
             require_not_paused(peer)
             step()
-        except ShareError as error:
-            record_failed_tick(peer, type(error).__name__, str(error))
-            raise
         except HumanNeededError as error:
             report.state, report.required_action = "paused", str(error)
         log_problems(peer, report.tick, report.problems[known_count:])

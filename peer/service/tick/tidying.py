@@ -16,8 +16,8 @@ from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare
-from peer.service.tick.recorder import recording_hang
-from soma_protocol.errors import SomaError
+from peer.service.tick.recorder import record_failed_tick, recording_hang
+from soma_protocol.errors import ShareError, SomaError
 from soma_protocol.records import NamedTuple
 from soma_registry import layout
 from soma_registry.drive.access import get_drive
@@ -32,11 +32,12 @@ _LOCK_RETRY_MS = 20
 
 
 class _Step(NamedTuple):
-    """A postponed step. Its `repeat` runs it again, and records a failure."""
+    """A postponed step; see `Tidying.postpone`."""
 
     lane: str
     batch: Batch
     repeat: Callable[[], object]
+    is_outdated: Callable[[], bool]
 
 
 class _HeldTick:
@@ -100,7 +101,7 @@ class Tidying:
                 self._release(peer.folder)
 
     def _acquire(self, peer: LocalPeer) -> bool:
-        """Take the tick lock. A process that only tidies up is awaited, as it receives nothing."""
+        """Take the tick lock. A process that only tidies up is awaited."""
         for _ in range(_LOCK_ATTEMPTS):
             held = _HeldTick(peer)
             was_tidying = lock.is_held(peer.folder, lock.TIDY_LOCK)
@@ -115,13 +116,18 @@ class Tidying:
         return False
 
     def begin(self, peer: LocalPeer) -> None:
-        """Tell other processes that a locked tick will receive nothing more."""
+        """Tell other processes that a locked tick has its last writes left, so that they wait."""
         held = self._ticks[peer.folder]
         if peer.folder is not None and not held.is_marked:
             held.is_marked = held.locks.enter_context(lock.hold_lock(peer.folder, lock.TIDY_LOCK))
 
     def postpone(
-        self, peer: LocalPeer, lane: str, step: Callable[[], object], repeat: Callable[[], object]
+        self,
+        peer: LocalPeer,
+        lane: str,
+        step: Callable[[], object],
+        repeat: Callable[[], object],
+        is_outdated: Callable[[], bool],
     ) -> None:
         """Run a step of a locked tick, but make its changes to the peer's own folder later.
 
@@ -130,12 +136,13 @@ class Tidying:
             lane: The steps of one lane are written in order.
             step: Makes the changes.
             repeat: Called, still under the lock, if one of them has failed.
+            is_outdated: Returns whether `repeat` is needed although they have succeeded.
         """
         drive = get_drive(peer.raw_share)
         assert drive is not None
         with drive.write_behind(layout.peer_folder(peer.name), lane, self._on_written) as batch:
             step()
-        self._ticks[peer.folder].steps.append(_Step(lane, batch, repeat))
+        self._ticks[peer.folder].steps.append(_Step(lane, batch, repeat, is_outdated))
 
     def settle(self) -> None:
         """Complete the ticks whose writes have ended or are stuck; see `finish`."""
@@ -143,14 +150,14 @@ class Tidying:
             if not held.is_writing():
                 self._finish_tick(folder)
 
-    def finish(self) -> None:
-        """Wait for all writes, and release the locks.
+    def finish(self, peer: LocalPeer | None = None) -> None:
+        """Wait for the writes of one peer or of all, and release their locks.
 
         Raises:
             SomaError: A step has failed again. The other ticks are complete nevertheless.
         """
         errors = []
-        for folder in list(self._ticks):
+        for folder in [each for each in self._ticks if peer is None or each == peer.folder]:
             try:
                 self._finish_tick(folder)
             except SomaError as error:
@@ -166,8 +173,12 @@ class Tidying:
                 step.batch.run_callbacks()
             failed_lanes = {step.lane for step in held.steps if not step.batch.is_durable}
             for lane, step in {step.lane: step for step in held.steps}.items():
-                if lane in failed_lanes:  # The latest step of a lane includes the earlier ones.
+                # Only the latest step of a lane is current. The next tick deletes any older pages.
+                if lane in failed_lanes or step.is_outdated():
                     step.repeat()
+        except ShareError as error:
+            record_failed_tick(held.peer, type(error).__name__, str(error))
+            raise
         finally:
             self._release(folder)
 
@@ -181,5 +192,5 @@ class Tidying:
 def _wait_for_batch(peer: LocalPeer, batch: Batch) -> None:
     if isinstance(peer.raw_share, WatchdogShare) and not batch.finished.is_set():
         with recording_hang(peer):
-            peer.raw_share.run_operation("write", batch.folder, batch.finished.wait)
-    batch.finished.wait()
+            peer.raw_share.run_operation("write", batch.folder, batch.wait)
+    batch.wait()

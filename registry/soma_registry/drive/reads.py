@@ -2,7 +2,7 @@
 
 A *key* is the path of a file, or that of a folder followed by `/`. The cache holds unverified
 bytes, so each peer that shares it still verifies them itself. Whatever it lacks, the caller reads
-in the usual way: a wrong guess or a failed read costs time, and never changes a result.
+in the usual way: a wrong guess or a failed read only costs time.
 """
 
 from __future__ import annotations

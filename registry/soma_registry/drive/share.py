@@ -112,7 +112,8 @@ class DriveShare(NoBatching):
             lane: The name under which batches are written in order. A path must keep to one lane.
             on_finish: Called from any thread when the batch has finished.
         """
-        self._batch = batch = Batch(folder, on_finish)
+        lane = f"{folder} {lane}"
+        self._batch = batch = self._queue.open(folder, lane, on_finish)
         try:
             yield batch
         except BaseException:
@@ -121,7 +122,7 @@ class DriveShare(NoBatching):
             raise
         finally:
             self._batch = None
-        self._queue.submit(batch, f"{folder} {lane}")
+        self._queue.submit(batch, lane)
 
     def after_batch(self, callback: Callable[[bool], None]) -> None:
         """Report the outcome of a `write_behind` block; see `Batching.after_batch`."""
@@ -273,7 +274,7 @@ class DriveShare(NoBatching):
     def _wait_for_changes(self, path: str) -> None:
         for _, batch in self._queue.list_below(path):
             if batch is not self._batch:
-                batch.finished.wait()
+                batch.wait()
 
     def _record_change(self, path: str, data: bytes | None) -> None:
         if cache := self._cache:

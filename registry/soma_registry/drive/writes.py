@@ -1,8 +1,8 @@
 """Perform batches of writes in the background, while their caller goes on (SHARE-22).
 
 The batches of one *lane* are written in order, and different lanes overlap. A batch stops at its
-first error, and repairs nothing: its caller repeats the work in the foreground, where errors are
-handled.
+first error, and so do those that were built on it. Nothing is repaired here: the caller repeats the
+work in the foreground, where errors are handled.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 
 from soma_protocol.errors import MissingError, ShareError
-from soma_registry.drive.workers import WorkerPool
+from soma_registry.drive.workers import Job, WorkerPool
 from soma_registry.folder import FolderShare
 
 _CHUNK_BYTES = 1 << 20
@@ -32,6 +32,8 @@ class Batch:
         progress_count: It grows as long as the drive accepts the changes.
         is_durable: Whether every change was made.
         is_cancelled: Set it to drop the changes that have not begun.
+        predecessor: The batch of its lane whose pending changes its caller could see.
+        writer: The job that writes its lane, once it is submitted.
     """
 
     def __init__(self, folder: str, on_finish: Callable[[], object]) -> None:
@@ -43,6 +45,14 @@ class Batch:
         self.is_durable = False
         self.is_cancelled = False
         self.on_finish = on_finish
+        self.predecessor: Batch | None = None
+        self.writer: Job[None] | None = None
+
+    def wait(self) -> None:
+        """Wait until it has finished. If every worker is stuck, this thread writes its lane."""
+        if self.writer is not None:
+            self.writer.run()
+        self.finished.wait()
 
     def iter_chunks(self, data: bytes) -> Iterator[bytes]:
         """Yield a file in pieces, so that a slow drive is not taken for a hung one."""
@@ -70,6 +80,13 @@ class WriteQueue:
         self._pending: dict[str, tuple[Change, Batch]] = {}  # The latest change of each path.
         self._lock = threading.Lock()
 
+    def open(self, folder: str, lane: str, on_finish: Callable[[], object]) -> Batch:
+        """Return an empty batch that will follow those of a lane."""
+        batch = Batch(folder, on_finish)
+        with self._lock:
+            batch.predecessor = self._lanes[lane][-1] if lane in self._lanes else None
+        return batch
+
     def add(self, batch: Batch, path: str, data: bytes | None) -> None:
         """Append a change to a batch that has not been submitted."""
         batch.changes.append(change := (path, data))
@@ -79,10 +96,12 @@ class WriteQueue:
     def submit(self, batch: Batch, lane: str) -> None:
         """Write a batch after the earlier ones of its lane."""
         with self._lock:
-            is_idle = lane not in self._lanes
-            self._lanes.setdefault(lane, deque()).append(batch)
-        if is_idle:
-            self._pool.submit(partial(self._drain, lane))
+            batches = self._lanes.setdefault(lane, deque())
+            batch.writer = batches[0].writer if batches else Job(partial(self._drain, lane))
+            batches.append(batch)
+            is_first = len(batches) == 1
+        if is_first and batch.writer:
+            self._pool.submit(batch.writer.run)
 
     def find(self, path: str) -> Change | None:
         """Return the pending change of a path, if there is one."""
@@ -97,17 +116,19 @@ class WriteQueue:
             ]
 
     def _drain(self, lane: str) -> None:
-        while True:
-            with self._lock:
-                if not self._lanes[lane]:
-                    del self._lanes[lane]
-                    return
-                batch = self._lanes[lane].popleft()
+        batches, has_more = self._lanes[lane], True
+        while has_more:
+            batch = batches[0]
             try:
-                with suppress(ShareError):
-                    batch.is_durable = all(self._apply(batch, change) for change in batch.changes)
+                if batch.predecessor is None or batch.predecessor.is_durable:
+                    with suppress(ShareError):
+                        batch.is_durable = all(self._apply(batch, each) for each in batch.changes)
             finally:
                 self.close(batch)
+                with self._lock:
+                    batches.popleft()
+                    if not (has_more := bool(batches)):
+                        del self._lanes[lane]
 
     def _apply(self, batch: Batch, change: Change) -> bool:
         path, data = change
@@ -133,6 +154,6 @@ class WriteQueue:
             for change in batch.changes:
                 if self.find(change[0]) is change:
                     del self._pending[change[0]]
-        batch.changes = []
+        batch.changes, batch.predecessor = [], None
         batch.finished.set()
         batch.on_finish()

@@ -60,13 +60,14 @@ def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message
     from peer.agents.requests.tree import trace_request
     from peer.interfaces.formatting.requests import format_request
 
-    refresh_copies(peer.local)
+    copy_warning = refresh_copies(peer.local)
     try:
         history, warnings = _trace_delivery(peer, id)
     except NotFoundError:
         if (recorded := _trace_agent_message(peer.local, id)) is None:
             raise
         history, warnings = recorded, []
+    warnings = warnings or [*filter(None, [copy_warning])]
     request = trace_request(peer.local, history.id)
     if request is None:
         return Result(history, _format_trace(history), warnings)
