@@ -127,7 +127,8 @@ def test_turn_starts_before_the_tidying_up_for_which_the_lock_stays_held(
     assert not list_files(team, "peers/agent0/inbox")
     assert not homes.list_due_receipts(agent)
     heartbeat = Path(team.network.share, layout.heartbeat_path("agent0")).read_bytes()
-    assert heartbeat == homes.get_value(agent, state_keys.HEARTBEAT)
+    seq = json.loads(heartbeat)["signed"]["seq"]
+    assert seq == homes.get_value(agent, state_keys.HEARTBEAT_SEQ)
 
 
 @pytest.mark.parametrize("command", ["tick", "inbox"])
@@ -229,7 +230,8 @@ def test_unwritable_heartbeat_fails_every_tick_as_one_outage(team, server) -> No
         with pytest.raises(ShareFullError):
             tick_peer(host)
         assert homes.get_value(host, state_keys.LAST_TICK_RESULT) == "failed"
-        starts.add(homes.get_outage(host).since_ms)
+        assert (outage := homes.get_outage(host))
+        starts.add(outage.since_ms)
     assert len(starts) == 1
     assert not any(lock.is_held(team[name].folder, lock.TICK_LOCK) for name in ("core", *NAMES))
 

@@ -216,8 +216,8 @@ def _describe_pause(peer: LocalPeer) -> str:
         return "it was restored from a backup; once the old machine is off, run `peer restore`"
     if machine := state.get(state_keys.HANDOVER_TO):
         return (
-            f"it is moving to {machine}; finish that there with `peer agent move {peer.name} DIR`, "
-            f"or keep it with `peer agent resume {peer.name}`"
+            f"it is moving to {machine}; finish that there with `peer agent move {peer.name} DIR` "
+            f"unless you have, and admit it, or keep it with `peer agent resume {peer.name}`"
         )
     if state.get(state_keys.AGENT_PAUSED_AT):
         return PAUSED_BY_USER

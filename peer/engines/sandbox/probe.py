@@ -217,4 +217,6 @@ def install_srt() -> None:
             check=True,
         )
     except (OSError, subprocess.SubprocessError) as error:
-        raise SomaError(f"npm failed; run `npm {join_command(arguments)}` to see why") from error
+        first_line = os.fsdecode(getattr(error, "stderr", None) or b"").strip().partition("\n")[0]
+        problem = f"npm failed ({one_line(first_line, 200)})" if first_line else "npm failed"
+        raise SomaError(f"{problem}; run `npm {join_command(arguments)}` to see why") from error

@@ -318,7 +318,7 @@ class DaemonLoop:
                 poll_interval_ms=self.refresh_interval_ms,
             )
 
-    def _tick(self, reason: str, snapshot_ms: int | None) -> None:
+    def _tick(self, reason: str, snapshot_ms: int | None = None) -> None:
         """Run one tick, then update the schedule, the watches and the backoffs."""
         peer = self._peer
         started_ms = self._now_ms()
