@@ -230,7 +230,8 @@ def test_unwritable_heartbeat_fails_every_tick_as_one_outage(team, server) -> No
         with pytest.raises(ShareFullError):
             tick_peer(host)
         assert homes.get_value(host, state_keys.LAST_TICK_RESULT) == "failed"
-        assert (outage := homes.get_outage(host))
+        outage = homes.get_outage(host)
+        assert outage
         starts.add(outage.since_ms)
     assert len(starts) == 1
     assert not any(lock.is_held(team[name].folder, lock.TICK_LOCK) for name in ("core", *NAMES))
