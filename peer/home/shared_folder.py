@@ -252,7 +252,7 @@ class WatchdogShare:
         self._inner = inner
         self.batching = get_batching(inner)
         self.reads_in_bulk: bool = getattr(inner, "reads_in_bulk", False)
-        if isinstance(inner, ReportsProgress):
+        if isinstance(inner, ReportsProgress) and not isinstance(inner, WatchdogShare):
             inner.on_progress = self.on_progress
 
     def read(self, path: str, bytes_max: int) -> bytes:

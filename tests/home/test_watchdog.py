@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import pytest
 
-from peer.home.shared_folder import MAX_STALL_MS, WatchdogShare
+from peer.home.shared_folder import MAX_STALL_MS, DeadlineShare, WatchdogShare
 from soma_protocol.errors import MissingError, ShareError
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Entry, Share, content_digest
@@ -194,3 +194,12 @@ def test_hang_watchdog_does_not_fire_while_files_are_still_being_opened(
     assert watched.read_many(["a", "b"], 9, known) == [b"new", b"new"]
     assert len(stalled) >= 4
     assert max(stalled) < MAX_STALL_MS
+
+
+def test_deadline_around_a_watchdog_does_not_make_an_operation_look_stalled() -> None:
+    """TICK-5: `peer status` puts a deadline around the watchdog of its process."""
+    clock = FakeClock()
+    watched = WatchdogShare(MemoryShare(), clock)
+    DeadlineShare(watched, clock, clock.monotonic_ms() + 2_000)
+    clock.advance(120_000)
+    assert watched.run_operation("read", "NETWORK.json", watched.stalled_ms) == 0

@@ -125,8 +125,8 @@ BUGS = (
         (
             Edit(
                 "peer.home.storage.mail.received:ReceivedStore.mark_receipt_written",
-                "SET is_due = 0",
-                "SET is_due = 1",
+                "is_due = is_due NOT IN (0, ?2)",
+                "is_due = 1 OR ?2",
             ),
         ),
     ),
