@@ -42,7 +42,7 @@ from soma_protocol.errors import (
     ShareUnavailableError,
     SomaError,
 )
-from soma_registry import layout
+from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.drive.access import prefetch
 
@@ -80,7 +80,7 @@ def refresh_copies(host: LocalPeer) -> str | None:
         try:
             with get_batching(host.share).snapshot(allow_cached=True):
                 prefetch(host.raw_share, iter_copy_keys(host))
-                host.call_with_timeout(lambda: host.raw_share.list_names("", 1))
+                host.call_with_timeout(lambda: steward_documents.fetch_marker(host.raw_share))
                 receive_copies(host, may_write=False)
         except SomaError as error:
             return f"this may be incomplete for the agents of your other machines: {error}"

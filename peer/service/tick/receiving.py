@@ -115,4 +115,4 @@ def refresh_presence(peer: LocalPeer) -> str | None:
         return None
     if peer.home.state.has(state_keys.PAUSE_REASON, state_keys.HAS_LEFT):
         return None  # Such a peer reads nothing, and `peer status` says why.
-    return "could not read the shared folder in time, so this may be incomplete or out of date"
+    return "the shared folder is slow or unavailable, so this may be incomplete or out of date"

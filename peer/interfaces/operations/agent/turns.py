@@ -44,7 +44,6 @@ from peer.service.tick.agents import tick_agent
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
 from soma_protocol.messages import ControlAction
-from soma_protocol.records import replace
 
 _MAX_SHOWN_FILES = 10
 _STOP_ATTEMPTS = 300
@@ -76,7 +75,7 @@ def show_log(
         warning = refresh_copies(peer)
         if copy := find_current_copy(peer, name):
             result = _show_copied_log(peer, copy, turn, limit)
-            return replace(result, warnings=[warning, *result.warnings])
+            return result._replace(warnings=[warning, *result.warnings])
     [agent] = _open_agents(peer, name, is_all=False)
     if turn is not None:
         files = read_turn_files(agent, turn)
