@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from soma_protocol import canonical
-from soma_protocol.errors import MissingError, RuleError
+from soma_protocol.errors import MissingError, RuleError, SpecialFileError
 from soma_protocol.records import record
 from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.drive.access import prefetch
@@ -62,7 +62,10 @@ def detect_changes(
     prefetch(share, (*steward_documents.PREFETCH_KEYS, f"{inbox}/"))
     prefetch(share, map(layout.heartbeat_path, members))
     marker = steward_documents.fetch_marker(share)
-    pages = _list_names(share, inbox)
+    try:
+        pages = _list_names(share, inbox)
+    except SpecialFileError:  # The next tick removes whatever has taken the inbox's place.
+        pages = [inbox]
     charter = _list_names(share, layout.CHARTER)
     known_prefixes = {digest[:length] for digest in digests for length in (8, 16)}
     documents = [

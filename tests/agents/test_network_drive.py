@@ -212,6 +212,24 @@ def test_postponed_write_that_outlasts_a_deadline_is_recorded_as_a_failed_tick(t
     assert not lock.is_held(team["core"].folder, lock.TICK_LOCK)
 
 
+@pytest.mark.parametrize("is_served", [False, True])
+def test_file_in_place_of_an_idle_agents_inbox_is_removed_and_stops_no_tick(team, is_served):
+    """LAYOUT-7."""
+    inboxes = [Path(team.network.share, layout.inbox_folder(name)) for name in NAMES]
+    agents = HostedAgents(team["core"], lambda: None, tidying := Tidying())
+    with closing(agents), tidying:
+        assert not is_served or agents.tick_due()
+        for inbox in inboxes:
+            inbox.rmdir()
+            inbox.touch()
+        if is_served:
+            agents.scan()
+            agents.tick_due()
+        else:
+            tick_peer(team["core"])
+    assert all(inbox.is_dir() for inbox in inboxes)
+
+
 def test_unwritable_receipt_is_reported_and_stays_due(team, server) -> None:
     """TICK-8."""
     team.api("agent0").send("core", "Hello.")

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from peer.home.local_peer import LocalPeer
 from peer.service.daemon.alerts import AlertScanner, FeedTracker
 from peer.service.tick.prefetch import prefetch_if_looped_back
-from soma_protocol.errors import MissingError, WrongShareError
+from soma_protocol.errors import MissingError, SpecialFileError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
 from soma_registry.drive.access import prefetch
@@ -117,6 +117,10 @@ class FolderScanner:
         except MissingError:
             self._check_marker()
             return set()
+        except SpecialFileError:
+            if not layout.is_inbox_folder(folder):
+                raise
+            return {folder}  # This counts as new, and the tick replaces the obstacle.
 
     def _check_marker(self) -> None:
         """Raise WrongShareError if the network marker is missing, as in an empty mount point."""
