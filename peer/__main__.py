@@ -27,7 +27,7 @@ def main() -> int:
             return 0
     except _get_extension_error():
         pass  # The command line meets the same error, and reports it.
-    if sys.argv[1:2] in (["send"], ["status"], ["tick"]):
+    if sys.argv[1:2] in (["inbox"], ["send"], ["status"], ["tick"]):
         gc.set_threshold(_LARGE_THRESHOLD)
     from peer.interfaces.cli import main
     from peer.platform import restrict_own_search_path

@@ -7,7 +7,6 @@ that a sync client manages.
 
 from __future__ import annotations
 
-import ntpath
 import os
 import sys
 from codecs import escape_decode
@@ -85,6 +84,7 @@ def is_inside(path: str, folder: str) -> bool:
 def _get_volume_type(path: str) -> str:
     if sys.platform == "win32":
         import ctypes
+        import ntpath
 
         kernel = ctypes.windll.kernel32
         root = ntpath.splitdrive(path)[0] + "\\"

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING
 
 from peer.bus.delivery import agent_keys, key_state
 from peer.bus.delivery.read_receipts import is_acknowledged, read_receipt
-from peer.bus.drive.loopback import loop_back_page
 from peer.home.encryption import keyring
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -397,7 +396,10 @@ def _push_to_inbox(peer: LocalPeer, recipient: str, page: SentPage) -> bool:
     """Write a page to the recipient's inbox, and return False if the inbox is unusable."""
     name = get_page_name(peer, page)
     try:
-        loop_back_page(peer, recipient, inbox.page_path(recipient, name), page.data)
+        if get_drive(peer.raw_share):
+            from peer.bus.drive.loopback import loop_back_page
+
+            loop_back_page(peer, recipient, inbox.page_path(recipient, name), page.data)
         inbox.deliver_page(peer.share, recipient, name, page.data)
     except ShareDeniedError, MissingError, SpecialFileError:
         return False

@@ -32,8 +32,6 @@ from peer.bus.delivery.send import (
     write_feed_pages,
     write_pages,
 )
-from peer.bus.drive.loopback import uses_loopback
-from peer.bus.drive.prefetch import prefetch_for_sending
 from peer.bus.mail.duplicates import begin_send, find_open_alert, get_delivery_state
 from peer.bus.mail.exports import check_recipients, decide_export, describe_audience
 from peer.bus.mail.hooks import MailHooks, SenderFields
@@ -96,7 +94,7 @@ from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 from soma_registry import layout
 from soma_registry.batch import get_batching
-from soma_registry.drive.access import share_reads
+from soma_registry.drive.access import get_drive, share_reads
 
 if TYPE_CHECKING:
     from peer.bus.mail.assignments import Terms
@@ -524,7 +522,10 @@ def check_may_send(peer: LocalPeer) -> Authorization:
 def _prepare_to_send(peer: LocalPeer, to: Sequence[str], errors: list[ShareError]) -> bool:
     """Load new steward documents, and return whether the shared folder is needed and available."""
     if not all(is_own_address(peer, name) for name in to):
-        prefetch_for_sending(peer, (name.partition("/")[0] for name in to))
+        if get_drive(peer.raw_share):
+            from peer.bus.drive.prefetch import prefetch_for_sending
+
+            prefetch_for_sending(peer, (name.partition("/")[0] for name in to))
         return refresh_if_reachable(peer, errors)
     from peer.trust.governance.refresh import read_local_documents
 
@@ -658,8 +659,12 @@ def _scan_before_signing(
             return _FolderScan(None)
         if peer.should_skip_poll(audience) and not is_full:
             return _FolderScan({})  # The pages about to be built cannot be in the inbox yet.
-        # A peer of this home has no news of a clone, and its receipt is the slowest file to read.
-        with_receipt = is_full or not uses_loopback(peer, peer.short_name(audience))
+        with_receipt = True
+        if get_drive(peer.raw_share) and not is_full:
+            from peer.bus.drive.loopback import uses_loopback
+
+            # A peer of this home has no news of a clone, and its receipt is the slowest read.
+            with_receipt = not uses_loopback(peer, peer.short_name(audience))
         return _FolderScan(sync_recipient_state(peer, audience, with_receipt=with_receipt))
     except ShareError as error:
         errors.append(error)

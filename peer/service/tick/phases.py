@@ -35,7 +35,6 @@ from peer.home.storage.join_files import is_joining
 from peer.home.storage.mail.inbox import InboxStore
 from peer.home.tick_report import TickReport
 from peer.service.tick.jobs import Job, Postponer, Tick
-from peer.service.tick.prefetch import prefetch_for_tick
 from peer.service.tick.question_schedule import is_follow_up_due, update_assignments
 from peer.service.tick.receiving import receive_items
 from peer.service.tick.retention import apply_retention, withdraw_compromised_pages
@@ -58,6 +57,7 @@ from soma_protocol.governance.documents import LINK_ROLE_PREFIX, describe_halts
 from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
+from soma_registry.drive.access import get_drive
 
 LinkedTick = Callable[[LocalPeer], TickReport | None]
 
@@ -102,7 +102,10 @@ def run_locked_tick(
     peer.is_ticking = True
     try:
         with get_batching(peer.share).snapshot():
-            prefetch_for_tick(peer)
+            if get_drive(peer.raw_share):
+                from peer.service.tick.prefetch import prefetch_for_tick
+
+                prefetch_for_tick(peer)
             Tick(peer, report, is_alone=tick_linked is None, postponer=postponer).run_jobs(_PHASES)
         if tick_linked is not None and get_authorization(peer).linked_clusters:
             from peer.knowledge.gossip.bridge_tick import complete_bridge_tick

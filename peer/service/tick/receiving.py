@@ -10,7 +10,6 @@ from peer.bus.delivery.read_receipts import read_awaited_receipts
 from peer.bus.delivery.receive import read_inbox, read_outboxes, receive_pages
 from peer.bus.delivery.store_pages import PendingPage
 from peer.bus.delivery.tick_lock import LOCK_RETRY_MS, SHARE_TIMEOUT_MS, run_with_tick_lock
-from peer.bus.drive.prefetch import prefetch_for_receiving
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
@@ -24,7 +23,7 @@ from peer.trust.governance.authorization import (
     get_authorization,
 )
 from soma_protocol.messages import InboxUpdate, Note
-from soma_registry.drive.access import share_reads
+from soma_registry.drive.access import get_drive, share_reads
 from soma_registry.layout import PageName
 
 
@@ -55,7 +54,10 @@ def _receive_while_locked(peer: LocalPeer) -> bool:
     """Do the work of `receive_only` while the caller holds the tick lock."""
     key_state.require_not_paused(peer)
     with share_reads(peer.raw_share):
-        prefetch_for_receiving(peer)
+        if get_drive(peer.raw_share):
+            from peer.bus.drive.prefetch import prefetch_for_receiving
+
+            prefetch_for_receiving(peer)
         return _receive_from_snapshot(peer)
 
 
