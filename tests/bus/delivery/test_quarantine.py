@@ -538,7 +538,8 @@ def test_huge_folder_planted_in_place_of_a_peers_file_is_removed_over_several_ti
     """PAGE-13, TICK-2."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
-    folder = Path(network.share, "peers/core/canary")
+    folder = Path(network.share, "peers/core/heartbeat.json")
+    folder.unlink()
     folder.mkdir()
     for number in range(10_050):
         (folder / str(number)).touch()
@@ -546,7 +547,7 @@ def test_huge_folder_planted_in_place_of_a_peers_file_is_removed_over_several_ti
         with suppress(ShareError):
             network.tick("core")
     assert network.tick("core").state == "idle"
-    assert not folder.exists()
+    assert folder.is_file()
     network.close()
 
 

@@ -480,7 +480,7 @@ def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None
 def test_unexpected_exception_prints_traceback(peer: PeerCli) -> None:
     (peer.base / "sitecustomize.py").write_text(
         "import peer.bus.mail.mailbox\n"
-        "def broken(home, identity): raise AssertionError('a bug')\n"
+        "def broken(*arguments): raise AssertionError('a bug')\n"
         "peer.bus.mail.mailbox.poll_for_changes = broken\n"
     )
     path = os.pathsep.join([str(peer.base), str(ROOT)])

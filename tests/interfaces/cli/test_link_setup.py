@@ -211,7 +211,7 @@ def test_each_steward_can_require_endorsement_and_change_that(lab: Machine, plan
 def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
     lab: Machine, plant: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.service.daemon.alerts._SPEEDUP", 1_000_000)
+    monkeypatch.setattr("peer.service.daemon.alerts._SPEEDUP", 30_000)
     link_clusters(lab, plant)
     with lab.open("kay") as host, closing(HostedBridges(host)) as bridges:
 
