@@ -1,4 +1,4 @@
-"""A machine with agents on a network drive: what it reads once, and what nobody waits for."""
+"""A machine with agents on a network drive: its shared reads and its postponed writes."""
 
 from __future__ import annotations
 

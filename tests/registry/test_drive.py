@@ -1,4 +1,4 @@
-"""What the backend for network drives adds to the contract in `tests/contract`."""
+"""The guarantees of the backend for network drives beyond those in `tests/contract`."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ Stage = Literal["processed", "sending", "retention", "written", "ended"]
 
 
 class Postponer:
-    """Decides when a tick makes the writes for which nobody waits. This one makes them at once."""
+    """Decides when a tick makes its writes that are not urgent. This one makes them at once."""
 
     def release_waiters(self) -> None:
         """Note that the tick has only writes left, so that a turn or a person could go on."""
@@ -58,7 +58,7 @@ class Tick:
     Attributes:
         is_alone: Whether a bridge's other identities are left unticked.
         is_stopped: Whether the remaining jobs are left to the next tick.
-        postponer: Runs the steps for which nobody waits.
+        postponer: Runs the steps that are not urgent.
         authorization: The peer's authorization, from the `receive` phase on.
         received_pages: The pages to delete from the inbox, from the `receive` phase on.
     """

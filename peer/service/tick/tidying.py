@@ -1,6 +1,6 @@
 """Let a tick's last writes follow in the background, on a network drive (TICK-8).
 
-Nobody waits for copies, receipts, deletions and heartbeats. Their tick goes on, and so do the ticks
+Copies, receipts, deletions and heartbeats are not urgent. Their tick goes on, and so do the ticks
 of the machine's other peers, while `Tidying` keeps its lock until those writes are durable. Every
 such step can be repeated, so one that fails is run again in the foreground, which handles errors.
 """

@@ -116,7 +116,7 @@ class DriveShare(NoBatching):
         self._batch = batch = self._queue.open(folder, lane, on_finish)
         try:
             yield batch
-        except BaseException:
+        except BaseException:  # Drop the collected changes on an interrupt too.
             self._queue.close(batch)
             batch.run_callbacks()
             raise
