@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from peer.interfaces.cli.errors import EXIT_BROKEN_PIPE
 from peer.interfaces.cli.signing import MAX_PASSPHRASE_BYTES, read_passphrase
 from peer.platform.encoding import (
+    decode_bytes,
     decode_losslessly,
     decode_text,
     encode_losslessly,
@@ -35,6 +36,71 @@ def test_byte_order_mark_selects_the_encoding(tmp_path: Path, encoding: str) -> 
     with open_text(str(path)) as file:
         assert file.read() == f"{TEXT}\n"
     assert read_passphrase(str(path)) == TEXT.encode()
+
+
+ENGLISH = "Check each invoice against the order before you pay it. " * 20
+
+
+@pytest.mark.parametrize(
+    ("text", "encoding"),
+    [
+        ("Name;Amount\r\nMüller;40 €\r\nHall;40 £\r\n", "cp1252"),
+        ("id,name\n1,José\n2,Åsa\n", "cp1252"),
+        (f"{ENGLISH}Don’t pay “Smith” – ever.", "cp1252"),
+        ("name,amount\n山田太郎,500\n", "cp932"),
+        (f"{ENGLISH}Ask 山田さん first.", "cp932"),
+        (f"{ENGLISH}Спросите Ивана.", "cp1251"),
+        ("Imię;Kwota\nWałęsa;40 zł\n", "cp1250"),
+        ("Name\tAmount\r\nGómez\t55\r\n", "utf-16-le"),
+        ("こんにちは", "iso2022_jp"),
+    ],
+)
+def test_undeclared_encoding_is_guessed_with_a_remark(text: str, encoding: str) -> None:
+    decoded = decode_bytes(text.encode(encoding))
+    assert decoded.text == text
+    assert "guessed" in decoded.remark
+
+
+@pytest.mark.parametrize(
+    ("data", "charset", "text"),
+    [
+        ("5 € ①".encode(), "iso-8859-1", "5 € ①"),
+        ("5 €".encode("cp1252"), "ISO-8859-1", "5 €"),
+        ("①髙".encode("cp932"), "x-sjis", "①髙"),
+        ("Hi".encode("utf-16-le"), "utf-16", "Hi"),
+        ("Hi".encode("utf-32"), "utf-8", "Hi"),
+        ("<meta charset=koi8-r>да".encode("koi8-r"), "", "<meta charset=koi8-r>да"),
+    ],
+)
+def test_known_encoding_needs_no_remark(data: bytes, charset: str, text: str) -> None:
+    decoded = decode_bytes(data, charset)
+    assert (decoded.text, decoded.remark) == (text, "")
+
+
+def test_stray_byte_does_not_garble_the_other_characters() -> None:
+    decoded = decode_bytes("Grüße, caf".encode() + b"\xe9!")
+    assert decoded.text == "Grüße, caf\ufffd!"
+    assert "replaced" in decoded.remark
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_beginning_may_end_inside_a_character(encoding: str) -> None:
+    decoded = decode_bytes("5 €".encode(encoding)[:-1], is_cut=True)
+    assert (decoded.text, decoded.remark) == ("5 ", "")
+
+
+@given(st.binary(), st.sampled_from(["", "utf-16", "iso-2022-jp", "idna", "hz-gb-2312", "\udc80"]))
+def test_any_bytes_give_valid_text(data: bytes, charset: str) -> None:
+    text = decode_bytes(data, charset).text
+    assert text.encode().decode() == text
+
+
+def test_utf8_loads_no_library() -> None:
+    code = (
+        "import sys; from peer.platform.encoding import decode_bytes; decode_bytes(b'\\xc3\\xa9');"
+        "sys.exit(bool({'chardet', 'webencodings'} & set(sys.modules)))"
+    )
+    assert subprocess.run([sys.executable, "-c", code]).returncode == 0
 
 
 def test_long_utf16_passphrase_is_rejected_instead_of_truncated(tmp_path: Path) -> None:
