@@ -95,6 +95,7 @@ def test_any_bytes_give_valid_text(data: bytes, charset: str) -> None:
     assert text.encode().decode() == text
 
 
+@pytest.mark.integration
 def test_utf8_loads_no_library() -> None:
     code = (
         "import sys; from peer.platform.encoding import decode_bytes; decode_bytes(b'\\xc3\\xa9');"
