@@ -1,4 +1,4 @@
-"""Generate the reference pages for commands and settings from the source (`make reference`).
+"""Generate the reference pages for commands, settings and files (`make reference`).
 
 `docs/reference/json.md` is not generated here. Its commands are run like those of any other page.
 """
@@ -14,6 +14,7 @@ import click
 
 from peer.home.config.settings import resolve_settings
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands
+from tests.docs.file_reference import render_file_pages
 from tests.docs.pages import ROOT
 
 COMMON_OPTIONS = ("home_option", "network_option", "as_option", "json_option")
@@ -77,6 +78,7 @@ def render_pages() -> dict[str, str]:
     return {
         "commands.md": "\n".join(_render_commands()),
         "settings.md": _SETTINGS_HEADER + "".join(_render_setting_rows()),
+        **render_file_pages(),
     }
 
 

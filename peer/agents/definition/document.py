@@ -33,10 +33,10 @@ from peer.agents.definition.mailboxes import (
     check_mailbox_rule,
 )
 from peer.agents.definition.rules import parse_rule
-from peer.home.config.toml_source import decode_source, find_line, parse_toml
+from peer.home.config.toml_lines import find_line
+from peer.home.config.toml_source import decode_source, decode_verbatim, parse_toml
 from peer.home.schedule import NEVER, parse_schedule
 from peer.home.validation import check_utf8, validate_text
-from peer.platform.encoding import decode_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
@@ -249,7 +249,8 @@ class _Document:
 
         if self._original and not self._request.options:
             return self._original
-        text = self._add_new_keys(decode_text(self._original)) if self._original else _HEADER
+        text = decode_verbatim(self.path, self._original)
+        text = self._add_new_keys(text) if text else _HEADER
         try:
             content = update_toml(text, self._values).encode()
         except TomlError as error:

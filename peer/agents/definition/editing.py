@@ -20,7 +20,8 @@ from peer.agents.definition.directory import (
     write_definition,
 )
 from peer.agents.definition.rules import dump_rule, format_rule_table, parse_rule
-from peer.home.config.toml_source import KeyPath, decode_source, parse_toml, scan_statements
+from peer.home.config.toml_lines import KeyPath, scan_statements
+from peer.home.config.toml_source import decode_source, parse_toml
 from peer.home.storage import Home, paths, state_keys
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

@@ -26,7 +26,8 @@ from peer.coding.tasks.wire.task_records import (
     MAX_CONFIG_ENTRIES,
     RepositoryConfig,
 )
-from peer.home.config.toml_source import decode_source, find_line, parse_toml
+from peer.home.config.toml_lines import find_line
+from peer.home.config.toml_source import decode_source, parse_toml
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
 

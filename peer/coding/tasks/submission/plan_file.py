@@ -22,7 +22,8 @@ from peer.coding.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.wire.tasks import TaskKind
 from peer.engines.wire import Level
-from peer.home.config.toml_source import decode_source, find_line, parse_toml
+from peer.home.config.toml_lines import find_line
+from peer.home.config.toml_source import decode_source, parse_toml
 from peer.home.validation import validate_text, validate_topics
 from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
