@@ -43,10 +43,16 @@ class DecodedText(NamedTuple):
     def remark(self) -> str:
         """A clause for the text's reader if some characters may be wrong, and otherwise ""."""
         if self.is_guess:
-            return f"its encoding was guessed as {self.encoding}, so some characters may be wrong"
+            return f"the encoding was guessed as {self.encoding}, so some characters may be wrong"
         if self.is_damaged:
-            return f"some of its bytes are not valid {self.encoding}, and were replaced"
+            return f"some bytes are not valid {self.encoding}, and were replaced"
         return ""
+
+    def annotate(self) -> str:
+        """Return the text, with any remark in square brackets on a last line."""
+        if not self.remark:
+            return self.text
+        return f"{self.text.rstrip()}\n[{self.remark[0].upper()}{self.remark[1:]}.]"
 
 
 def decode_bytes(data: bytes, charset: str = "", *, is_cut: bool = False) -> DecodedText:
@@ -59,9 +65,9 @@ def decode_bytes(data: bytes, charset: str = "", *, is_cut: bool = False) -> Dec
         charset: The label in a header, if any. HTML and XML may declare their own.
         is_cut: Whether the data is only a beginning, which may end inside a character.
     """
-    for mark, encoding in _BYTE_ORDER_MARKS.items():
-        if data.startswith(mark):
-            return _decode(data[len(mark) :], encoding, is_cut)._replace(byte_order_mark=mark)
+    if mark := find_byte_order_mark(data):
+        decoded = _decode(data[len(mark) :], _BYTE_ORDER_MARKS[mark], is_cut)
+        return decoded._replace(byte_order_mark=mark)
     utf8 = _decode(data, "utf-8", is_cut)
     # Text in UTF-16 or ISO-2022 can be valid UTF-8 too.
     is_ambiguous = utf8.is_binary or b"\x1b$" in data
@@ -81,6 +87,21 @@ def decode_bytes(data: bytes, charset: str = "", *, is_cut: bool = False) -> Dec
         return utf8._replace(is_binary=True)
     guess = _decode(data, encoding, is_cut)
     return utf8 if guess.text == utf8.text else guess._replace(is_guess=True)
+
+
+def decode_ending(data: bytes, beginning: bytes) -> DecodedText:
+    """Return the text in the end of some data, given the data's first bytes too.
+
+    The end must start at a multiple of four bytes, and may start inside a character.
+    """
+    mark = find_byte_order_mark(beginning)
+    is_utf8 = mark in (b"", codecs.BOM_UTF8)
+    return decode_bytes(mark + (re.sub(rb"\A[\x80-\xbf]{1,3}", b"", data) if is_utf8 else data))
+
+
+def find_byte_order_mark(data: bytes) -> bytes:
+    """Return the byte order mark with which some data starts, or b""."""
+    return next(filter(data.startswith, _BYTE_ORDER_MARKS), b"")
 
 
 def _decode(data: bytes, encoding: str, is_cut: bool) -> DecodedText:

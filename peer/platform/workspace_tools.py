@@ -1,14 +1,16 @@
 """The file and shell tools of the built-in agent, as a program that runs inside a sandbox.
 
 It reads one JSON request per line and prints one JSON response per line. The installation is not
-visible in a sandbox, so this file is copied there and may import only the standard library. It
-enforces no policy: the caller decides which tools exist, and the sandbox decides their reach.
+visible in a sandbox, so this file is copied there and may import only the standard library and
+`encoding`. It enforces no policy: the caller decides which tools exist, and the sandbox decides
+their reach. A file that is changed keeps its encoding.
 """
 
 from __future__ import annotations
 
 import faulthandler
 import fnmatch
+import io
 import json
 import os
 import re
@@ -22,6 +24,8 @@ from contextlib import suppress
 from threading import Thread
 from typing import IO, Any, NamedTuple
 
+from peer.platform.encoding import DecodedText, decode_bytes, decode_ending
+
 if sys.platform == "win32":  # Windows has no sandbox, so the installation is always visible.
     from peer.platform.process_trees import signal_process_tree, start_process_tree
     from peer.platform.shell import build_shell_command
@@ -31,6 +35,8 @@ MAX_FILE_BYTES = 16 << 20
 MAX_IMAGE_BYTES = 3_750_000  # 5 MB in Base64.
 FILE_TIMEOUT_S = 60
 _MAX_MATCH_CHARS = 300
+_SNIFFED_CHARS = 8_192
+_KEEP_BYTES = "surrogateescape"  # The error handler with which invalid bytes survive an edit.
 _SKIPPED_DIRECTORIES = (".git", ".venv", "__pycache__", "node_modules")
 _IMAGE_SIGNATURE = re.compile(
     rb"(?P<jpeg>\xff\xd8\xff)|(?P<png>\x89PNG)|(?P<gif>GIF8[79]a)|(?P<webp>RIFF....WEBP)", re.DOTALL
@@ -67,40 +73,61 @@ class WorkspaceTools:
             if len(content) > MAX_IMAGE_BYTES:
                 raise ToolError(f"{path} has over {MAX_IMAGE_BYTES} bytes; read a smaller copy")
             return Image(f"data:image/{match.lastgroup};base64,{b64encode(content).decode()}")
-        if b"\0" in content[:8_192] or content.startswith(b"%PDF-"):
+        decoded = decode_bytes(content)
+        if _is_binary(decoded) or content.startswith(b"%PDF-"):
             hint = "for a PDF file or a spreadsheet, use `read_document` if you have that tool"
             raise ToolError(f"{path} is a binary file of {len(content)} bytes; {hint}")
-        lines = content.splitlines(keepends=True)
+        lines = _split_lines(decoded.text)
         start = end = max(offset, 1) - 1
         text = ""
         for line in lines[start : start + max(limit, 1)]:
             if text and len(text) + len(line) > MAX_OUTPUT_CHARS:
                 break
-            text += line.decode(errors="replace")
+            text += line
             end += 1
         if len(text) > MAX_OUTPUT_CHARS:
             text = f"{text[:MAX_OUTPUT_CHARS]}\n[The rest of this line is omitted.]\n"
         if end < len(lines):
             text += f"[The file has {len(lines)} lines. Continue with offset {end + 1}.]"
-        return text or f"[The file has {len(lines)} lines.]"
+        return decoded._replace(text=text or f"[The file has {len(lines)} lines.]").annotate()
 
     def write_file(self, path: str, content: str) -> str:
         """Create or replace a file, with its parent directories."""
-        self._write_content(path, content.encode(errors="replace"))
-        return f"Wrote {path}."
+        previous = DecodedText("")
+        with suppress(OSError, ToolError):
+            previous = decode_bytes(self._read_content(path))
+        content = content.encode(errors="replace").decode()
+        if not previous.is_binary:
+            with suppress(UnicodeEncodeError):
+                self._write_content(path, _encode_like(previous, content))
+                return f"Wrote {path}."
+        self._write_content(path, content.encode())
+        if previous.is_binary:
+            return f"Wrote {path}."
+        return f"Wrote {path} in UTF-8, because its {previous.encoding} lacks some characters."
 
     def edit_file(self, path: str, old_text: str, new_text: str, replace_all: bool = False) -> str:
         """Replace a text in a file, leaving all other bytes unchanged."""
         content = self._read_content(path)
-        old, new = (text.encode(errors="replace") for text in (old_text, new_text))
-        if old not in content and b"\r" not in old + new:  # Models do not write CRLF.
-            old, new = (text.replace(b"\n", b"\r\n") for text in (old, new))
-        count = content.count(old) if old else 0
+        decoded = decode_bytes(content)
+        text = content.removeprefix(decoded.byte_order_mark).decode(decoded.encoding, _KEEP_BYTES)
+        if _encode_like(decoded, text) != content:
+            raise ToolError(f"an edit would change other bytes of {path}; use write_file")
+        old, new = (part.encode(errors="replace").decode() for part in (old_text, new_text))
+        if old not in text and "\r" not in old + new:  # Models do not write CRLF.
+            old, new = (part.replace("\n", "\r\n") for part in (old, new))
+        count = text.count(old) if old else 0
         if count == 0:
             raise ToolError(f"old_text does not occur in {path}; copy it exactly from the file")
         if count > 1 and not replace_all:
             raise ToolError(f"old_text occurs {count} times; include more lines or set replace_all")
-        self._write_content(path, content.replace(old, new))
+        try:
+            self._write_content(path, _encode_like(decoded, text.replace(old, new)))
+        except UnicodeEncodeError as error:
+            raise ToolError(
+                f"{path} is in {decoded.encoding}, which lacks {error.object[error.start]!r};"
+                " use other characters, or convert the whole file with write_file"
+            ) from error
         return f"Edited {path}."
 
     def search_files(self, pattern: str = "", path: str = ".", glob: str = "*") -> str:
@@ -141,12 +168,18 @@ class WorkspaceTools:
     def _find_lines(self, pattern: re.Pattern[str], path: str, glob: str) -> Iterator[str]:
         for name in self._find_files(path, glob):
             try:
-                content = self._read_content(name)
+                decoded = decode_bytes(self._read_content(name))
             except OSError, ToolError:
                 continue
-            for number, line in enumerate(() if b"\0" in content else content.splitlines(), 1):
-                if pattern.search(text := line.decode(errors="replace")):
+            remark = decoded.remark
+            for number, line in enumerate(
+                () if decoded.is_binary else _split_lines(decoded.text), 1
+            ):
+                if pattern.search(text := line.rstrip("\r\n")):
                     yield f"{name}:{number}:{text[:_MAX_MATCH_CHARS]}"
+                    if remark:
+                        yield f"[In {name}, {remark}.]"
+                        remark = ""
 
     def _find_files(self, path: str, glob: str) -> Iterator[str]:
         path = path or "."
@@ -200,15 +233,33 @@ class _BoundedOutput:
             while chunk := os.read(pipe.fileno(), 1 << 16):
                 self._content += chunk
                 if (excess := len(self._content) - MAX_OUTPUT_CHARS) > 0:
+                    excess += -excess % 4  # The end keeps the alignment of UTF-16 and UTF-32.
                     del self._content[MAX_OUTPUT_CHARS // 2 : MAX_OUTPUT_CHARS // 2 + excess]
                     self._omitted_bytes += excess
 
     def format_text(self) -> str:
-        content = self._content.copy()
-        if self._omitted_bytes:
-            middle = MAX_OUTPUT_CHARS // 2
-            content[middle:middle] = f"\n[{self._omitted_bytes} bytes omitted]\n".encode()
-        return content.decode(errors="replace")
+        content = bytes(self._content)
+        if not self._omitted_bytes:
+            return decode_bytes(content).annotate()
+        middle = MAX_OUTPUT_CHARS // 2
+        start = decode_bytes(content[:middle], is_cut=True).annotate()
+        end = decode_ending(content[middle:], content).annotate()
+        return f"{start}\n[{self._omitted_bytes} bytes omitted]\n{end}"
+
+
+def _is_binary(decoded: DecodedText) -> bool:
+    """Return whether a file is no text. A log may have null characters far down, from a crash."""
+    return decoded.is_binary and decoded.text.find("\0") < _SNIFFED_CHARS
+
+
+def _split_lines(text: str) -> list[str]:
+    """Return the lines with their endings. Unlike `splitlines`, a form feed ends none."""
+    return io.StringIO(text, newline="").readlines()
+
+
+def _encode_like(original: DecodedText, text: str) -> bytes:
+    """Return a text in the encoding of another, or raise `UnicodeEncodeError`."""
+    return original.byte_order_mark + text.encode(original.encoding, _KEEP_BYTES)
 
 
 def _join_bounded(lines: Iterable[str]) -> str:

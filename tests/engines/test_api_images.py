@@ -39,7 +39,7 @@ class PhotoRun(AgentRun):
 def test_tool_returns_an_image_unless_it_is_too_large(tmp_path: Path) -> None:
     (tmp_path / "photo").write_bytes(PHOTO)
     (tmp_path / "poster").write_bytes(PHOTO * 7)
-    command = [sys.executable, "-I", "-S", workspace_tools.__file__, "sh"]
+    command = [sys.executable, "-m", workspace_tools.__name__, "sh"]
     with closing(ToolProcess(command, str(tmp_path), os.environ, ["read_file"])) as tools:
         assert tools.call_tool("read_file", {"path": "photo"}).image == URL
         assert tools.call_tool("read_file", {"path": "poster"}).is_error

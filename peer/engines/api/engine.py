@@ -7,6 +7,9 @@ import os
 import shutil
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
 
 from peer.engines.interface.driver import DriverEngine
 from peer.engines.interface.engine import EngineRequest
@@ -14,9 +17,9 @@ from peer.engines.providers import Provider
 from peer.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.home.storage.paths import write_private
 from peer.home.version import python_command
-from peer.platform import workspace_tools
+from peer.platform import encoding, workspace_tools
 from peer.platform.programs import find_program
-from soma_protocol.records import field_names
+from soma_protocol.records import field_names, replace
 
 _READ_TOOLS = ("read_file", "search_files")
 # By their names in `work.tools`. A rule such as `Bash(make:*)` is not enforced, so it grants
@@ -95,9 +98,10 @@ class ApiEngine(DriverEngine):
         python = [*self.arguments, "-I", "-S"]
         shell = find_program("bash") or find_program("sh") or "/bin/sh"
         if turn.sandbox is not None and turn.sandbox_mode == "on":
-            script = shutil.copy(workspace_tools.__file__, turn.sandbox.control)
-            command = [*python, script, shell, *turn.sandbox.writable]
-            return launch_in_sandbox(turn.sandbox, command, {})
+            program = Path(turn.sandbox.control, "workspace_tools")
+            readable = (*turn.sandbox.readable, *install_tools(program))
+            command = [*python, str(program), shell, *turn.sandbox.writable]
+            return launch_in_sandbox(replace(turn.sandbox, readable=readable), command, {})
         if "shell" in names:  # The task runs unconfined.
             environment = {**turn.environment, **turn.server_environment}
             command = [*python_command(workspace_tools.__name__), shell]
@@ -113,6 +117,22 @@ class ApiEngine(DriverEngine):
     def login_environment(self) -> dict[str, str]:
         """Return the variable with the provider's key, if it has one."""
         return {name: value for name, value in os.environ.items() if name == self._provider.key}
+
+
+def install_tools(directory: Path) -> list[str]:
+    """Make a directory that Python runs as the tools, and return the libraries that it links to."""
+    package = directory / "peer" / "platform"
+    package.mkdir(parents=True, exist_ok=True)
+    shutil.copy(workspace_tools.__file__, directory / "__main__.py")
+    shutil.copy(encoding.__file__, package)
+    specs = filter(None, map(find_spec, ("chardet", "webencodings")))
+    libraries = [Path(spec.origin or "").parent for spec in specs]
+    # The compiled part of chardet lies beside its package.
+    libraries += {path for library in libraries for path in library.parent.glob("*__mypyc.*")}
+    for library in libraries:
+        with suppress(FileExistsError):
+            (directory / library.name).symlink_to(library.resolve())
+    return [str(library.resolve()) for library in libraries]
 
 
 def _describe_launch(launch: Launch, own_variables: Mapping[str, str]) -> dict[str, object]:

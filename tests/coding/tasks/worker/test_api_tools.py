@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.engines.api.engine import install_tools
 from peer.engines.api.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
 from peer.home.version import python_command
-from peer.platform import workspace_tools
 from peer.platform.processes import is_process_running
 from peer.platform.workspace_tools import MAX_OUTPUT_CHARS
 from tests.support.polling import wait_until
@@ -31,7 +31,8 @@ def work(tmp_path: Path) -> Path:
 
 @pytest.fixture(params=["plain", "guarded"])
 def tools(request: pytest.FixtureRequest, work: Path) -> Iterator[ToolProcess]:
-    command = [sys.executable, "-I", "-S", workspace_tools.__file__, "sh"]
+    install_tools(work.parent / "tools")
+    command = [sys.executable, "-I", "-S", str(work.parent / "tools"), "sh"]
     if request.param == "guarded":
         program = python_command("peer.engines.api.guarded_tools")
         command = [*program, str(work), str(work.parent / "inputs")]
@@ -127,3 +128,60 @@ def test_failure_to_start_is_raised_with_the_programs_output(work: Path) -> None
     tools = ToolProcess(["sh", "-c", "echo Q7 >&2"], str(work), os.environ, NAMES)
     with pytest.raises(ToolStartError, match="Q7"):
         tools.call_tool("search_files", {})
+
+
+SAVED_TABLES = pytest.mark.parametrize(
+    ("text", "encoding"),
+    [
+        ("Name;Amount\r\nMüller;40 €\r\nHall;40 £\r\n", "cp1252"),
+        ("Name;Amount\r\n山田太郎;40 円\r\n", "cp932"),
+        ("\ufeffName;Amount\r\nGómez;40 €\r\n", "utf-16-le"),
+        ("\ufeffName;Amount\r\nGómez;40 €\r\n", "utf-8"),
+    ],
+)
+
+
+@SAVED_TABLES
+def test_table_is_read_searched_and_changed_in_its_own_encoding(
+    tools: ToolProcess, work: Path, text: str, encoding: str
+) -> None:
+    path = work / "a.csv"
+    path.write_bytes(text.encode(encoding))
+    shown = text.removeprefix("\ufeff")
+    read = tools.call_tool("read_file", {"path": "a.csv"}).text
+    found = tools.call_tool("search_files", {"pattern": ";40"}).text
+    assert read.startswith(shown.rstrip())
+    assert found.startswith(f"a.csv:2:{shown.splitlines()[1]}\n")
+    assert ("guessed" in read) == ("guessed" in found) == encoding.startswith("cp")
+
+    tools.call_tool("edit_file", {"path": "a.csv", "old_text": "Amount\n", "new_text": "Sum\n"})
+    assert path.read_bytes() == text.replace("Amount", "Sum").encode(encoding)
+    tools.call_tool("write_file", {"path": "a.csv", "content": shown})
+    assert path.read_bytes() == text.encode(encoding)
+
+
+def test_character_outside_the_encoding_never_converts_a_file_silently(
+    tools: ToolProcess, work: Path
+) -> None:
+    path = work / "a.csv"
+    path.write_bytes(original := "Müller;40 €\n".encode("cp1252"))
+    tools.call_tool("read_file", {"path": "a.csv"})
+    edit = tools.call_tool("edit_file", {"path": "a.csv", "old_text": "€", "new_text": "円"})
+    assert edit.is_error
+    assert "is in cp1252, which lacks '円'" in edit.text
+    assert path.read_bytes() == original
+    assert "in UTF-8" in tools.call_tool("write_file", {"path": "a.csv", "content": "円"}).text
+    assert path.read_bytes() == "円".encode()
+
+
+@with_shell
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "cp1252"])
+@pytest.mark.parametrize("count", [1, 9_001])
+def test_output_of_a_command_is_decoded_at_both_ends(
+    tools: ToolProcess, work: Path, encoding: str, count: int
+) -> None:
+    (work / "a.txt").write_bytes(f"Müller {'€ ' * count * 2}Größe\n".encode(encoding))
+    text = tools.call_tool("shell", {"command": "cat a.txt"}).text
+    assert text.startswith("Müller €")
+    assert "€ Größe\n" in text
+    assert "\ufffd" not in text
