@@ -6,6 +6,8 @@ Functions or scripted replies take the place of models, so the instructions are 
 from __future__ import annotations
 
 import csv
+import io
+import itertools
 import re
 import runpy
 from contextlib import chdir
@@ -129,6 +131,22 @@ def test_books_adds_up_all_pages_and_sends_the_clerk_a_spreadsheet(laptop: Machi
     assert re.findall(r"\S+(?= EUR)", report) == ["7.77", "101.50", "18.00", "119.50"]
     assert "180000 JPY (103)" in report
     assert (len(rows), rows[-1]["description"]) == (105, "'=1+1")
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t"])
+def test_books_spreadsheet_has_no_formula_with_any_separator(separator: str) -> None:
+    build_row = load_script("shop/books")["build_row"]
+    charge = {"id": "ch_1", "created": 86_400, "status": "succeeded", "currency": "eur"}
+    charge |= {"amount": 5, "amount_captured": 5, "amount_refunded": 0, "receipt_email": None}
+    file = io.StringIO(newline="")
+    for start in itertools.product(["", "a", ",", ";", "\t", "\r", "\n", '"', " "], repeat=3):
+        for sign in "=+-@":
+            text = f"{''.join(start)}{sign}1+1"
+            buyer = {"billing_details": {"name": text, "email": ""}, "description": text}
+            csv.writer(file).writerow(build_row(charge | buyer))
+    file.seek(0)
+    cells = [cell for row in csv.reader(file, delimiter=separator) for cell in row]
+    assert [cell for cell in cells if cell.lstrip().startswith(tuple("=+-@"))] == []
 
 
 @pytest.mark.costly

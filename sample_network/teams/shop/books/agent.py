@@ -16,6 +16,9 @@ MAX_PAGES = 100  # Of 100 entries each.
 # Stripe counts in hundredths, except in these currencies.
 WHOLE_UNITS = "bif clp djf gnf jpy kmf krw mga pyg rwf ugx vnd vuv xaf xof xpf".split()
 THOUSANDTHS = "bhd jod kwd omr tnd".split()
+# Customers write names and descriptions, and a spreadsheet would run one that looks like a formula.
+# If it splits at semicolons or tabs, a cell can start inside a text, and loses its first quotes.
+FORMULA_START = r"""(^|[;\t\r\n])(?=[\s"]*[-+=@\uff1d\uff0b\uff0d\uff20])"""
 
 
 def turn(turn: Turn) -> str:
@@ -78,8 +81,7 @@ def build_row(charge):
     return [
         *(charge["id"], date.fromtimestamp(charge["created"]), charge["status"], currency.upper()),
         *(format_amount(amount, currency) for amount in amounts),
-        # Customers write these texts, and a spreadsheet would run one that looks like a formula.
-        *(re.sub(r"(^|[;\t\r\n])(?=\s*[-+=@])", r"\1'", text or "") for text in texts),
+        *(re.sub(FORMULA_START, r"\1'", text or "") for text in texts),
     ]
 
 
