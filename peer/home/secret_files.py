@@ -1,4 +1,4 @@
-"""Read the secrets that settings name, and find the access tokens that a home stores."""
+"""Read the secrets that users give or that settings name, and find those that a home stores."""
 
 from __future__ import annotations
 
@@ -10,15 +10,49 @@ from contextlib import suppress
 
 from peer.home.agent_access import list_identity_folders
 from peer.home.storage.paths import get_home_root
-from peer.platform.encoding import decode_text
+from peer.home.text import HIDDEN_CHARACTERS
+from peer.platform.encoding import decode_bytes
 
+MAX_SECRET_BYTES = 16 * 1024
 _TOKEN_FILE_PREFIX = "key-"  # The name matches `agent_access.SECRET_FILES`.
 CONNECTION_SECRET_PREFIX = f"{_TOKEN_FILE_PREFIX}secret-"
 _TOKEN_FIELD = r'"token": "([^"]{20,})'  # A shorter value could occur in other text by chance.
+_QUOTES = r"""["'`\xab\xbb\u2018-\u201f\u2039\u203a]+"""
+# Each has a description, a pattern and its replacement. They apply in this order.
+_PASTED_EXTRAS = (
+    ("a terminal's paste codes", r"(?:\x1b|\^\[)?\[20[01]~", ""),
+    ("a no-break or other unusual space", r"[\xa0\u1680\u2000-\u200a\u202f\u205f\u3000]", " "),
+    ("an invisible character", rf"(?!\r\n|(?<=\n)\t)[{HIDDEN_CHARACTERS}\u200d\ufe0f]", ""),
+    (
+        "a name in front, as in NAME=VALUE",
+        # The padding of base64 is followed by no value.
+        r"""\A(?:#.*\n\s*)*+(?i:export +|set +|\$env:)?["']?[A-Za-z_]\w*["']?"""
+        r"(?: *= *|: +)(?=[^=\s])",
+        "",
+    ),
+    ("quotes around it", rf"\A{_QUOTES}|{_QUOTES}[,;]?\Z", ""),
+)
+
+
+def clean_pasted_secret(secret: str) -> tuple[str, str]:
+    """Find the extras that come along when a secret is copied from a file, a page or a chat.
+
+    A real secret can look the same, so use the bare value only if the user or a checksum agrees.
+
+    Returns:
+        The bare value, and a description of the extras that reveals none of it, or "".
+    """
+    extras = []
+    for description, pattern, replacement in _PASTED_EXTRAS:
+        secret, count = re.subn(pattern, replacement, secret)
+        if count:
+            extras.append(description)
+            secret = secret.strip()
+    return secret, " and ".join(extras)
 
 
 def read_secret(name: str) -> str:
-    """Return the secret in the environment variable or file `name`, or "" if neither exists.
+    """Return the secret in the environment variable or file `name`, or "" if neither has one.
 
     Surrounding whitespace and a byte order mark are dropped.
     """
@@ -26,10 +60,10 @@ def read_secret(name: str) -> str:
         return value.removeprefix("\ufeff").strip()
     try:
         with open(os.path.expanduser(name), "rb") as file:
-            data = file.read()
+            data = file.read(MAX_SECRET_BYTES + 1)
     except OSError:
         return ""
-    return decode_text(data, "replace").strip()
+    return "" if len(data) > MAX_SECRET_BYTES else decode_bytes(data).text.strip()
 
 
 def list_token_files(folder: str, prefix: str = _TOKEN_FILE_PREFIX) -> list[str]:

@@ -14,7 +14,7 @@ from peer.channels.bots.telegram import TelegramBot
 from peer.channels.wire import BotAccount, Service
 from peer.home.config.channel_settings import DISCORD, TELEGRAM, USER_SETTINGS
 from peer.home.config.settings import Settings
-from peer.home.secret_files import read_secret
+from peer.home.secret_files import clean_pasted_secret, read_secret
 from peer.home.version import format_install_command
 from soma_protocol import wire
 from soma_protocol.errors import RuleError
@@ -58,7 +58,9 @@ def find_account_problem(account: BotAccount) -> str:
     if not account.token:
         return f"{account.service}.token names no variable or readable file with a token"
     if not is_valid_token(account.service, account.token):
-        return f"the variable or file in {account.service}.token must hold only the bot's token"
+        problem = f"the variable or file in {account.service}.token must hold only the bot's token"
+        extras = clean_pasted_secret(account.token)[1]
+        return f"{problem}, but that has {extras}" if extras else problem
     return ""
 
 

@@ -13,6 +13,7 @@ from peer.home.validation import parse_duration_ms
 from peer.platform.encoding import decode_text
 from peer.platform.system import list_stop_signals
 from peer.service.daemon.supervisor import DaemonSpec, EventFields
+from peer.trust.governance.ticket_codes import extract_code
 from soma_protocol.errors import UsageError
 
 _MAX_FILE_BYTES = 1 << 20
@@ -34,7 +35,9 @@ def read_worker_options(
         parse_settings_text(config, settings)
     paths = [path for path in (token_file, config) if path and os.path.isfile(path)]
     idle_ms = None if idle_time is None else _parse_idle_ms(idle_time)
-    return PoolWorkerOptions(token.strip(), settings, tuple(map(os.path.abspath, paths)), idle_ms)
+    return PoolWorkerOptions(
+        extract_code(token), settings, tuple(map(os.path.abspath, paths)), idle_ms
+    )
 
 
 def _parse_idle_ms(text: str) -> int:

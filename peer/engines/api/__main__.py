@@ -27,7 +27,7 @@ from peer.engines.interface.engine import EngineEvent
 from peer.engines.prices import PriceList
 from peer.engines.providers import Provider
 from peer.home.caller import RUN_VARIABLES
-from peer.home.secret_files import read_secret
+from peer.home.secret_files import clean_pasted_secret, read_secret
 from peer.platform.programs import restrict_search_path
 
 _MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
@@ -107,6 +107,12 @@ def _run_job(job: Json, stack: ExitStack) -> None:
         )
         return
     server = stack.enter_context(open_tool_server(job["server"], job["server_address"]))
+    provider = Provider(**job["provider"])
+    key = read_secret(provider.key) if provider.key else ""
+    if extras := clean_pasted_secret(key)[1]:
+        error = f"the API key in {provider.key} has {extras}; leave only its value there"
+        print_event(EngineEvent(ended=True, error=error, error_kind="login"))
+        return
     tools = [tool for tool in WORKSPACE_TOOLS if tool.name in job["tool_names"]]
     tools += server.open_session()
 
@@ -121,8 +127,6 @@ def _run_job(job: Json, stack: ExitStack) -> None:
         output = open_tool_process().call_tool(name, arguments)
         return texts.add_context(name, arguments, output) if job["has_hooks"] else output
 
-    provider = Provider(**job["provider"])
-    key = read_secret(provider.key) if provider.key else ""
     model = job["model"] or provider.model
     client = ModelClient(
         provider,

@@ -3,23 +3,17 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 import textwrap
 from collections.abc import Iterable
 
 import click
 
-from peer.home.secrets import MIN_DISTINCT_CHARS
-from peer.home.validation import check_utf8
 from peer.interfaces.formatting import output
-from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError
 
 YES_OPTION = click.option("--yes", "-y", is_flag=True, help="Make the changes without asking")
-
-_MAX_SECRET_BYTES = 16 * 1024
 
 
 def shorten_paths(text: str) -> str:
@@ -61,45 +55,3 @@ def confirm_changes(
         raise HumanNeededError("nothing was changed; run this at a terminal, or add --yes")
     if not click.confirm("Continue?", default=default, err=True):
         raise click.ClickException("nothing was changed")
-
-
-def warn_if_unmaskable(name: str, secret: str) -> None:
-    """Print a warning if a secret of the agent `name` is too short to be found in replies."""
-    if len(secret) < MIN_DISTINCT_CHARS:
-        output.print_warning(
-            f"a secret of under {MIN_DISTINCT_CHARS} characters cannot be masked reliably, so "
-            f"{name} may see it if the service repeats it"
-        )
-
-
-def ask_secret(label: str, path: str | None, *, may_skip: bool = False) -> str:
-    """Read a secret from a file, or ask for it without echo.
-
-    Args:
-        label: The question.
-        path: The file, `-` for stdin, or None to ask.
-        may_skip: Whether the user may enter nothing, which returns "".
-
-    Raises:
-        UsageError: There is no terminal, or the value is unreadable or not text.
-    """
-    if path in (None, "-") and is_terminal(sys.stdin):
-        prompt, default = f"{label} (not shown)", "" if may_skip else None
-        value = str(click.prompt(prompt, default, hide_input=True, show_default=False, err=True))
-        if may_skip and not value.strip():
-            return ""
-    elif path is None:
-        raise UsageError("the secret cannot be asked for", "run this at a terminal, or give --file")
-    else:
-        try:
-            with click.open_file(path, "rb") as file:
-                data = file.read(_MAX_SECRET_BYTES + 1)
-        except OSError as error:
-            raise UsageError(f"cannot read {path} ({error.strerror})", "check the path") from error
-        if len(data) > _MAX_SECRET_BYTES:
-            raise UsageError(f"the secret exceeds {_MAX_SECRET_BYTES >> 10} KiB", "check the path")
-        value = decode_text(data, "replace")
-    check_utf8(value, "the secret")
-    if not value.strip() or re.search("[\0\ufffd]", value):
-        raise UsageError("the secret is empty, or is not text", "give its value as text")
-    return value.strip()

@@ -7,12 +7,12 @@ import sys
 
 import click
 
+from peer.home.secret_files import MAX_SECRET_BYTES
 from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
-from peer.trust.governance.ticket_codes import is_code
+from peer.trust.governance.ticket_codes import extract_code, is_code
 from soma_protocol.errors import UsageError
 
-MAX_INPUT_BYTES = 16_384
 CODE_OPTION = click.option(
     "--code", metavar="CODE", help="Invitation code, a file with it, or - to enter it"
 )
@@ -35,13 +35,13 @@ def read_code(source: str) -> str:
     if source == "-" and can_ask_for_code():
         text = click.prompt("Invitation code (not shown)", hide_input=True, err=True)
     elif source == "-":
-        text = decode_text(sys.stdin.buffer.readline(MAX_INPUT_BYTES), "ignore")
+        text = decode_text(sys.stdin.buffer.readline(MAX_SECRET_BYTES), "ignore")
     elif not is_code(source) and os.path.exists(source) and not os.path.isdir(source):
         try:
             with open(source, "rb") as file:
-                text = decode_text(file.read(MAX_INPUT_BYTES), "ignore")
+                text = decode_text(file.read(MAX_SECRET_BYTES), "ignore")
         except OSError as error:
             raise UsageError(
                 f"cannot read {source} ({error.strerror})", "check the path"
             ) from error
-    return next(filter(is_code, text.split()), text)
+    return extract_code(text)

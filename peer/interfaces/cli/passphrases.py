@@ -8,6 +8,7 @@ import click
 
 from peer.home.storage.paths import expand_user_path
 from peer.home.validation import check_utf8
+from peer.interfaces.cli.secret_input import review_pasted_secret
 from peer.interfaces.cli.signing import read_passphrase
 from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
@@ -31,6 +32,7 @@ def obtain_backup_passphrase(file: str | None, *, is_new: bool) -> str:
     elif is_terminal(sys.stdin):
         label = "Passphrase of the backup"
         passphrase = click.prompt(label, hide_input=True, confirmation_prompt=is_new, err=True)
+        passphrase = review_pasted_secret(passphrase) if is_new else passphrase
     else:
         raise UsageError(
             "a backup needs a passphrase", "run this at a terminal, or give --passphrase-file F"

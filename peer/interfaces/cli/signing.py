@@ -18,11 +18,13 @@ import click
 from peer.home import keychain, keys, lock
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.local_peer import open_peer
+from peer.home.secret_files import clean_pasted_secret
 from peer.home.shared_folder import open_share, start_watchdog
 from peer.home.storage.paths import expand_user_path
 from peer.home.validation import parse_scope
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import context_option
+from peer.interfaces.cli.secret_input import review_pasted_secret
 from peer.interfaces.cli.visitors import open_as_visitor
 from peer.interfaces.formatting import output
 from peer.membership.stewards.charters import list_charters
@@ -292,7 +294,7 @@ def ask_new_passphrase(steward: str, reason: str, option: str) -> bytes:
         confirmation_prompt=True,
         err=True,
     )
-    return str(entered).encode()
+    return review_pasted_secret(str(entered)).encode()
 
 
 def _require_terminal(reason: str, option: str) -> None:
@@ -328,6 +330,9 @@ def read_passphrase(path: str) -> bytes:
     passphrase = data.removesuffix(b"\n").removesuffix(b"\r")
     if not passphrase or len(passphrase) > MAX_PASSPHRASE_BYTES:
         raise UsageError(f"{label} must contain a passphrase of 1 to {MAX_PASSPHRASE_BYTES} bytes")
+    # The same file opens the key or the backup later, so it can be neither refused nor changed.
+    if extras := clean_pasted_secret(passphrase.decode(errors="replace"))[1]:
+        output.print_warning(f"the passphrase in {label} has {extras}, which counts as part of it")
     return passphrase
 
 

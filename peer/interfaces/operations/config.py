@@ -17,6 +17,7 @@ from peer.home.config.settings import ResolvedSetting
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, describe_schedule, parse_optional_schedule
+from peer.home.secret_files import clean_pasted_secret
 from peer.home.storage.paths import get_home_root
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
@@ -32,6 +33,8 @@ from soma_protocol.errors import UsageError
 MAX_COLUMNS = 80
 Row = dict[str, Any]
 SchedulerName = Literal["systemd", "cron", "launchd", "windows"]
+
+_SECRET_URLS = ("notify.urls", "ping.success")
 
 
 @operation(
@@ -79,6 +82,8 @@ def set_setting(
             f"specify either a value, as in `peer config set {name} VALUE`, or --default to reset "
             "it"
         )
+    if value and name in _SECRET_URLS and (extras := clean_pasted_secret(value)[1]):
+        raise UsageError(f"the value of {name} has {extras}", "give only the URL")
     if value is None:
         path = settings_editor.unset_setting(peer.folder, name)
     elif add:

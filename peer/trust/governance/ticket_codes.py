@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from hashlib import sha256
 
+from peer.home.secret_files import clean_pasted_secret
 from peer.home.secret_formats import CODE_PREFIX
 from peer.trust.governance.pinning import format_root_fingerprint
 from soma_protocol import canonical, names
@@ -67,6 +68,12 @@ class TicketCode:
 def is_code(text: str) -> bool:
     """Return whether a text has the form of a code, even a mistyped one."""
     return re.fullmatch(_PATTERN, text.strip(), re.ASCII) is not None
+
+
+def extract_code(text: str) -> str:
+    """Return the code in a pasted text, or else the text. Its checksum verifies the result."""
+    words = (clean_pasted_secret(word)[0] for word in text.split())
+    return next(filter(is_code, words), text.strip())
 
 
 def parse_code(text: str) -> TicketCode:

@@ -14,12 +14,9 @@ from peer.coding.forge.polling.repositories import locate_source
 from peer.coding.tasks.dispatch.launcher import start_worker
 from peer.home.caller import require_user
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.secret_input import ask_secret
 from peer.interfaces.formatting import output
-from peer.platform.encoding import decode_text
 from peer.platform.terminal import is_terminal
-from soma_protocol.errors import UsageError
-
-_MAX_INPUT_BYTES = 16_384
 
 
 @group.command(
@@ -39,11 +36,7 @@ def login(invocation: Invocation, source: str) -> None:
     location = locate_source(peer, source)
     if is_terminal(sys.stdin):
         click.echo(f"Create a token at {describe_token_page(location)}.", err=True)
-        token = click.prompt("Token (not shown)", hide_input=True, err=True)
-    else:
-        token = decode_text(sys.stdin.buffer.read(_MAX_INPUT_BYTES), "ignore")
-    if not token.strip():
-        raise UsageError("standard input has no token", "pass one with `< FILE`, or use a terminal")
+    token = ask_secret("Token", "-")
     account = log_in(location, peer.folder or "", token)
     poll_now(peer)
     start_worker(peer)

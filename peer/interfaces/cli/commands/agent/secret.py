@@ -17,10 +17,10 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage.paths import expand_user_path
 from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.confirmation import ask_secret, warn_if_unmaskable
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.logins import log_in
 from peer.interfaces.cli.mailboxes import try_mailbox
+from peer.interfaces.cli.secret_input import ask_secret, warn_if_unmaskable
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from soma_protocol.errors import NotFoundError, UsageError
@@ -42,6 +42,7 @@ from soma_protocol.errors import NotFoundError, UsageError
 @click.option(
     "--file", metavar="F", type=expand_user_path, help="Read it from this file; - is stdin"
 )
+@click.option("--verbatim", is_flag=True, help="Keep its quotes, spaces, NAME= and the like")
 @click.option("--delete", is_flag=True, help="Delete it instead")
 def secret_command(
     invocation: Invocation,
@@ -49,6 +50,7 @@ def secret_command(
     name: str,
     key: str,
     file: str | None,
+    verbatim: bool,
     delete: bool,
 ) -> None:
     """Store the secret that the connections of the agent NAME call ${KEY}.
@@ -79,7 +81,7 @@ def secret_command(
         elif not re.fullmatch(SECRET_KEY, key):
             raise UsageError("the key is invalid", "give only its name, such as SHOP_TOKEN")
         elif not delete:
-            value = ask_secret(f"Value of {key}", file)
+            value = ask_secret(f"Value of {key}", file, verbatim=verbatim)
             save_secret(agent, key, value)
             warn_if_unmaskable(name, value)
             if not users:
