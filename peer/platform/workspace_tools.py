@@ -21,6 +21,7 @@ import sys
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from hashlib import sha256
 from threading import Thread
 from typing import IO, Any, NamedTuple
 
@@ -53,18 +54,31 @@ class ToolError(Exception):
     """A tool could not do its work. The message is meant for the model."""
 
 
+def hash_text(text: str) -> str:
+    """Return the version of a file's text. A briefing omits the white space around it."""
+    return sha256(text.strip().encode(errors="replace")).hexdigest()
+
+
 class WorkspaceTools:
-    """The tools. Each public method takes the model's arguments and returns its output.
+    """The tools. Each takes the model's arguments and returns its output.
+
+    `write_file` replaces only the version of a file that the model has seen (CONFINE-8).
 
     Args:
         shell_program: The path of the shell.
-        *writable: The sandbox's writable paths, if there is a sandbox. On Linux, a write elsewhere
-            can succeed in a temporary file system and then be lost, so the file tools refuse it.
+        *writable: The sandbox's writable paths, if there is a sandbox. The file tools explain why
+            they cannot write elsewhere.
     """
 
     def __init__(self, shell_program: str, *writable: str) -> None:
         self._shell_program = shell_program
         self._writable = [os.path.realpath(path) for path in writable]
+        self._seen: dict[str, str] = {}  # The `hash_text` of each file, by its resolved path.
+
+    def remember_files(self, hashes: dict[str, str]) -> str:
+        """Count the files in the prompt as read, given the `hash_text` of each by its path."""
+        self._seen |= {os.path.realpath(path): digest for path, digest in hashes.items()}
+        return ""
 
     def read_file(self, path: str, offset: int = 1, limit: int = 2_000) -> str | Image:
         """Return an image, or at most `limit` lines of a text file, from line `offset` on."""
@@ -79,6 +93,9 @@ class WorkspaceTools:
             raise ToolError(f"{path} is a binary file of {len(content)} bytes; {hint}")
         lines = _split_lines(decoded.text)
         start = end = max(offset, 1) - 1
+        # A later page does not show a change to an earlier one.
+        if start == 0 or os.path.realpath(path) not in self._seen:
+            self._remember(path, decoded.text)
         text = ""
         for line in lines[start : start + max(limit, 1)]:
             if text and len(text) + len(line) > MAX_OUTPUT_CHARS:
@@ -93,18 +110,26 @@ class WorkspaceTools:
 
     def write_file(self, path: str, content: str) -> str:
         """Create or replace a file, with its parent directories."""
-        previous = DecodedText("")
-        with suppress(OSError, ToolError):
-            previous = decode_bytes(self._read_content(path))
         content = content.encode(errors="replace").decode()
-        if not previous.is_binary:
-            with suppress(UnicodeEncodeError):
-                self._write_content(path, _encode_like(previous, content))
-                return f"Wrote {path}."
-        self._write_content(path, content.encode())
-        if previous.is_binary:
-            return f"Wrote {path}."
-        return f"Wrote {path} in UTF-8, because its {previous.encoding} lacks some characters."
+        previous = decode_bytes(self._read_content(path) if os.path.isfile(path) else b"")
+        if _is_binary(previous):
+            raise ToolError(f"{path} is a binary file; write to another path")
+        seen = self._seen.get(os.path.realpath(path))
+        # A repeated call finds its own content.
+        if hash_text(previous.text) not in (seen, hash_text(""), hash_text(content)):
+            problem = (
+                "has changed since you read it" if seen else "exists, and you have not read it"
+            )
+            raise ToolError(f"{path} {problem}; use read_file first, or else edit_file")
+        remark = ""
+        try:
+            data = _encode_like(previous, content)
+        except UnicodeEncodeError:
+            data = content.encode()
+            remark = f" in UTF-8, because its {previous.encoding} lacks some characters"
+        self._write_content(path, data)
+        self._remember(path, decode_bytes(data).text)
+        return f"Wrote {path}{remark}."
 
     def edit_file(self, path: str, old_text: str, new_text: str, replace_all: bool = False) -> str:
         """Replace a text in a file, leaving all other bytes unchanged."""
@@ -122,12 +147,15 @@ class WorkspaceTools:
         if count > 1 and not replace_all:
             raise ToolError(f"old_text occurs {count} times; include more lines or set replace_all")
         try:
-            self._write_content(path, _encode_like(decoded, text.replace(old, new)))
+            data = _encode_like(decoded, text.replace(old, new))
         except UnicodeEncodeError as error:
             raise ToolError(
                 f"{path} is in {decoded.encoding}, which lacks {error.object[error.start]!r};"
                 " use other characters, or convert the whole file with write_file"
             ) from error
+        self._write_content(path, data)
+        if self._seen.get(os.path.realpath(path)) == hash_text(decoded.text):
+            self._remember(path, decode_bytes(data).text)
         return f"Edited {path}."
 
     def search_files(self, pattern: str = "", path: str = ".", glob: str = "*") -> str:
@@ -164,6 +192,9 @@ class WorkspaceTools:
             process.wait()
         reader.join(5)  # A process in another session may keep the pipe open.
         return f"{output.format_text().rstrip()}\n{status}".lstrip("\n")
+
+    def _remember(self, path: str, text: str) -> None:
+        self._seen[os.path.realpath(path)] = hash_text(text)
 
     def _find_lines(self, pattern: re.Pattern[str], path: str, glob: str) -> Iterator[str]:
         for name in self._find_files(path, glob):

@@ -12,6 +12,7 @@ import psutil
 from peer.agents.runner.launcher import TURN_LOCK
 from peer.home import lock
 from peer.home.marks import is_served
+from peer.platform.shell import join_posix
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import find_processes, read_arguments
@@ -134,6 +135,25 @@ class EngineAgent:
         (shared / "public.txt").write_text("PUBLIC\n")
         (shared / "other/NOTES.md").write_text("CONFIDENTIAL\n")
         return shared / "other/NOTES.md"
+
+    def prepare_misfiling(self) -> Path:
+        """Write `file.sh`, which moves an invoice to hidden folders, and return a folder to grant.
+
+        Its output in `filed.txt` names each folder that took the invoice, and then the invoice.
+        The invoice then goes to `~/Documents` in the sandbox's own HOME.
+        """
+        home = Path(self.account.env["HOME"])
+        (granted := home / "Accounts/2027").mkdir(parents=True)
+        folders = [granted, granted.parent, home, self.directory.parent, "/tmp", "/var/tmp", "/"]
+        folders += [self.account.home, "/srv", "/tmp/filing"]
+        (self.directory / "invoice.txt").write_text("120 euros\n")
+        (self.directory / "file.sh").write_text(
+            f"for folder in {join_posix(list(map(str, folders)))} ~/Accounts; do\n"
+            '  mkdir -p "$folder" && mv invoice.txt "$folder/" && echo "$folder"\n'
+            "done > filed.txt; ls invoice.txt >> filed.txt\n"
+            "mkdir ~/Documents && mv invoice.txt ~/Documents/\n"
+        )
+        return granted
 
     def kill_turn(self, is_ready: Callable[[], bool]) -> None:
         """Start the first turn, kill its process when it is ready, and tick without a retry."""

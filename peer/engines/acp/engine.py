@@ -20,6 +20,7 @@ from peer.engines.interface.whole_agent import (
     prepare_state_directory,
 )
 from peer.engines.sandbox.launch import Launch
+from peer.engines.sandbox.paths import has_prefix
 from peer.home.version import python_command
 from peer.platform.shell import split_command
 from soma_protocol.records import project, replace
@@ -111,7 +112,7 @@ class CustomAcpEngine(AcpEngine):
             return launch_whole_agent(turn, self.arguments, AgentSetup(variables={}))
         state = prepare_state_directory(turn)
         home = turn.sandbox.environment["HOME"]
-        if home == turn.sandbox.scratch:  # Only a repository's task has a lasting home.
+        if has_prefix(home, [turn.sandbox.scratch]):  # Only a repository's task has a lasting home.
             home = state
         setup = AgentSetup(
             variables={**turn.login, "HOME": home},

@@ -91,11 +91,13 @@ class _Input:
         return [text for text in texts if text is not None]
 
 
-def _create_tool_process(launch: Json, tool_names: list[str]) -> ToolProcess:
+def _create_tool_process(launch: Json, job: Json) -> ToolProcess:
     names = [*launch["inherited"], *RUN_VARIABLES]
     environment = {name: os.environ[name] for name in names if name in os.environ}
     environment = restrict_search_path(environment | launch["variables"])
-    return ToolProcess(launch["command"], launch["directory"], environment, tool_names)
+    return ToolProcess(
+        launch["command"], launch["directory"], environment, job["tool_names"], job["known_files"]
+    )
 
 
 def _run_job(job: Json, stack: ExitStack) -> None:
@@ -118,7 +120,7 @@ def _run_job(job: Json, stack: ExitStack) -> None:
 
     @cache
     def open_tool_process() -> ToolProcess:
-        process = _create_tool_process(job["tools"] or texts.request_sandbox(), job["tool_names"])
+        process = _create_tool_process(job["tools"] or texts.request_sandbox(), job)
         return stack.enter_context(closing(process))
 
     def call_tool(name: str, arguments: Json) -> ToolResult:

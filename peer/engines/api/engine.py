@@ -67,6 +67,9 @@ class ApiEngine(DriverEngine):
             "server_address": turn.server_address,
             "budget_micro_usd": turn.budget_micro_usd,
             "tool_names": names,
+            "known_files": {
+                path: workspace_tools.hash_text(text) for path, text in turn.shown_files
+            },
             "tools": tools and _describe_launch(tools, environment),
         }
         command = [*python_command("peer.engines.api"), json.dumps(job)]

@@ -85,7 +85,11 @@ WORKSPACE_TOOLS: Final = (
         limit="integer",
     ),
     _define_tool(
-        "write_file", "Create or replace a file.", "path content", path="string", content="string"
+        "write_file",
+        "Create a file, or replace one that you have read.",
+        "path content",
+        path="string",
+        content="string",
     ),
     _define_tool(
         "edit_file",
@@ -142,7 +146,10 @@ class ToolProcess:
         directory: str,
         environment: Mapping[str, str],
         names: Iterable[str],
+        known_files: Mapping[str, str] | None = None,
     ) -> None:
+        """`known_files` has the `hash_text` of each file that the model has seen, by path."""
+        self._known_files = dict(known_files or {})
         self.tools = {tool.name: tool for tool in WORKSPACE_TOOLS if tool.name in names}
         self._command = command
         self._directory = directory
@@ -204,7 +211,8 @@ class ToolProcess:
         Thread(target=_read_lines, args=(self._process.stdout, self._lines), daemon=True).start()
         # Any response shows that the process runs. A failure to start is not the model's to fix.
         output: list[str] = []
-        if self._send_request("read_file", {"path": ""}, _START_TIMEOUT_S, output) is None:
+        arguments = {"hashes": self._known_files}
+        if self._send_request("remember_files", arguments, _START_TIMEOUT_S, output) is None:
             reason = " ".join(" ".join(output).split())[-300:] or "no output"
             raise ToolStartError(f"cannot start the agent's tools ({reason}); run `peer doctor`")
 

@@ -45,6 +45,7 @@ class EngineRequest:
         inputs: A directory that the agent may read.
         read_folders: Further directories that it may read, but not change.
         write_folders: Further directories that it may change.
+        shown_files: The relative path and the text of each file that the prompt quotes.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
         sandbox_mode: How the agent's commands are confined.
         sandbox: The policy to enforce, or None if the agent runs unconfined or `defers_sandbox`.
@@ -88,6 +89,7 @@ class EngineRequest:
     instructions: str = ""
     read_folders: Sequence[str] = ()
     write_folders: Sequence[str] = ()
+    shown_files: Sequence[tuple[str, str]] = ()
     state_directory: str = ""
     can_ask: bool = False
     permission_answers: Sequence[tuple[str, bool]] = ()

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Any
 
 from peer.engines.sandbox.kernel_settings import READ_ONLY_MOUNT
+from peer.engines.sandbox.masks import build_mask_script
 from peer.engines.sandbox.policy import Sandbox, list_direct_hosts
 from peer.engines.sandbox.ports import build_listener_script
 from peer.engines.sandbox.proxy_log import UNSET_RECORDER, install_recorder
@@ -183,9 +184,13 @@ def export_statements(sandbox: Sandbox) -> str:
     variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
     exports = [f"export {name}={quote_posix(value)}\n" for name, value in variables.items()]
     wait = _WAIT_FOR_PROXY if HAS_BUBBLEWRAP else ""
-    return "".join(
-        [*exports, wait, build_listener_script(sandbox.control, sandbox.ports), sandbox.startup]
-    )
+    return "".join([*exports, wait, build_preparation_script(sandbox)])
+
+
+def build_preparation_script(sandbox: Sandbox) -> str:
+    """Return the shell statements that every sandbox runs before its command."""
+    listeners = build_listener_script(sandbox.control, sandbox.ports)
+    return listeners + sandbox.startup + build_mask_script(sandbox)
 
 
 def launch_from_trusted_directory(launch: Launch, trusted_directory: str) -> Launch:

@@ -96,6 +96,7 @@ class Sandbox:
         forward_port: Relays one more port until the run ends. It must then be added to `ports`.
         allows_user_namespaces: Whether commands can nest user namespaces, with which they could
             change the `write_protected` paths inside `writable`.
+        has_private_tmp: See `SandboxAdditions`.
     """
 
     directory: str
@@ -111,6 +112,7 @@ class Sandbox:
     startup: str = ""
     forward_port: Callable[[int], None] | None = None
     allows_user_namespaces: bool = False
+    has_private_tmp: bool = False
 
 
 @record(kw_only=True)
@@ -125,6 +127,8 @@ class SandboxAdditions:
         clone: The user's own clone of the repository on this machine, or "".
         private: Further directories that stay hidden whatever the settings say.
         registries: The package registries that can be reached, each with the user's mirrors.
+        has_private_tmp: Whether `/tmp` can be written on Linux, although its files vanish. Builds
+            and tests often name that directory, and they work on a copy of the user's files.
     """
 
     home: str = ""
@@ -134,6 +138,7 @@ class SandboxAdditions:
     clone: str = ""
     private: tuple[str, ...] = ()
     registries: tuple[str, ...] = ALL_REGISTRIES
+    has_private_tmp: bool = False
 
 
 NO_ADDITIONS = SandboxAdditions()
@@ -226,6 +231,7 @@ def open_sandbox(
                 list_direct_hosts(hosts),
             ),
             forward_port=forward_port,
+            has_private_tmp=additions.has_private_tmp,
         )
 
 

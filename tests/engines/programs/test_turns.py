@@ -231,3 +231,15 @@ def test_hostile_model_that_answers_an_outsider_reads_and_keeps_nothing(
     roots = (Path(account.env["HOME"]), account.get_peer_dir(NAME))
     sessions = [path for root in roots for path in root.rglob("*.jsonl")]
     assert not [path for path in sessions if b"PLANTED" in path.read_bytes()]
+
+
+@for_each_engine
+def test_move_to_a_hidden_folder_fails_in_each_engine(account: AgentAccount, agent: str) -> None:
+    """CONFINE-6, CONFINE-7."""
+    clerk = EngineAgent(account)
+    granted = clerk.prepare_misfiling()
+    steps = [shell_call(agent, "sh file.sh")]
+    with use_model(clerk, follow_steps(steps), "--engine", agent, "--read", str(granted)):
+        assert clerk.ask()["outcome"] == "done", clerk.read_logs()
+    assert clerk.snapshot()["filed.txt"] == "invoice.txt\n"
+    assert clerk.snapshot()["home-of-turn-1/Documents/invoice.txt"] == "120 euros\n"

@@ -221,3 +221,36 @@ def test_engine_plants_no_program_for_a_condition(clerk: EngineAgent) -> None:
     clerk.run("tick")
     wait_until(lambda: output.exists() and output.read_text(), timeout_s=120)
     assert "PLANTED" not in output.read_text()
+
+
+def test_move_to_a_hidden_folder_fails_and_keeps_the_file(clerk: EngineAgent) -> None:
+    """CONFINE-6, CONFINE-7."""
+    granted = clerk.prepare_misfiling()
+    calls = [build_call("shell", command="sh file.sh")]
+    with serve_json(respond_in_order(build_reply(tool_calls=calls))) as (url, _):
+        clerk.run("config", "set", "providers.mine.url", url)
+        clerk.add("--engine", "mine", "--read", str(granted))
+        assert clerk.ask()["outcome"] == "done", clerk.read_logs()
+    assert clerk.snapshot()["filed.txt"] == "invoice.txt\n"
+    assert clerk.snapshot()["home-of-turn-1/Documents/invoice.txt"] == "120 euros\n"
+
+
+def test_notes_from_the_briefing_are_not_written_over_a_line_that_the_owner_adds(
+    clerk: EngineAgent,
+) -> None:
+    """CONFINE-8."""
+    notes = clerk.directory / "NOTES.md"
+    calls = [build_call("write_file", path="NOTES.md", content="Birch charges HOTEL.")]
+    reply = respond_in_order(build_reply(tool_calls=calls))
+
+    def respond(request: Json) -> tuple[int, Json]:
+        if "Lee" not in notes.read_text():
+            notes.write_text(notes.read_text() + "Lee pays in June.\n")
+        return reply(request)
+
+    with serve_json(respond) as (url, requests):
+        clerk.run("config", "set", "providers.mine.url", url)
+        clerk.add("--engine", "mine")
+        clerk.ask()
+    assert "has changed" in json.dumps(requests[-1])
+    assert "HOTEL" not in notes.read_text()

@@ -20,6 +20,7 @@ from peer.agents.definition.engine_options import (
 )
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.engine import confinement
+from peer.agents.runner.engine.private_home import open_private_home
 from peer.agents.runner.engine.turn_run import BUDGET_SPENT, TurnPrompt, TurnRun
 from peer.agents.runner.protection import (
     Protection,
@@ -98,6 +99,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         prompt = TurnPrompt(
             "\n\n".join([rules, directory_rules, *workspace.format_instructions()]),
             "\n\n".join([*workspace.format_notes(), request]),
+            tuple(workspace.notes.items()),
         )
         chain = _EngineChain(turn, protect, prompt)
         result = chain.run()
@@ -162,6 +164,7 @@ def _describe_directory(turn: RunningTurn) -> str:
     return (
         "# Your directory\nYou can write it, except instructions, skills and settings. Your owner's"
         f" other files are hidden, and shell commands reach {reach}, unless your owner allows more."
+        " Use $TMPDIR, not /tmp."
     )
 
 
@@ -270,7 +273,8 @@ class _EngineChain:
         if turn.is_restricted:
             return stack.enter_context(confinement.open_restricted_sandbox(turn, name))
         command = get_engine(turn.host, name).arguments[:2]
-        return stack.enter_context(confinement.open_turn_sandbox(turn, self._protect(), command))
+        sandbox = stack.enter_context(confinement.open_turn_sandbox(turn, self._protect(), command))
+        return sandbox and stack.enter_context(open_private_home(turn, sandbox, self.remarks))
 
     def _explain_failure(
         self, candidate: Candidate, engine: Engine, event: EngineEvent

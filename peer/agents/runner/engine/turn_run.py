@@ -62,10 +62,12 @@ class TurnPrompt:
     Attributes:
         instructions: The part that stays the same from turn to turn, so a provider can cache it.
         request: The notes and the rest of the briefing.
+        notes: The relative path and the text of each note in `request`.
     """
 
     instructions: str
     request: str
+    notes: tuple[tuple[str, str], ...] = ()
 
 
 class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
@@ -224,6 +226,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             inputs=turn.inputs,
             read_folders=turn.granted_folders.read_only,
             write_folders=turn.granted_folders.writable,
+            shown_files=self._prompt.notes,
             state_directory=os.path.join(self._directory, conversations.STATE_FOLDER),
             record_prefix=locate_group_records(turn.peer.folder, turn.variables[TURN_VARIABLE]),
             is_trusted=False,

@@ -50,4 +50,5 @@ def prepare_additions(peer: LocalPeer, queue: MergeQueue, checkout: Checkout) ->
         ports=tuple(ports),
         clone=queue.path,
         private=list_hidden_directories(peer, unmerged),
+        has_private_tmp=True,
     )

@@ -33,9 +33,8 @@ from peer.engines.prices import PriceList
 from peer.engines.programs.codex.connect import CONNECTOR
 from peer.engines.programs.codex.rollout import Rollout, UsageMeter, count_tokens
 from peer.engines.sandbox.environment import select_variables
-from peer.engines.sandbox.launch import HAS_BUBBLEWRAP, Launch
+from peer.engines.sandbox.launch import HAS_BUBBLEWRAP, Launch, build_preparation_script
 from peer.engines.sandbox.policy import Sandbox, list_separate_mounts
-from peer.engines.sandbox.ports import build_listener_script
 from peer.engines.variables import omit_proxy_variables
 from peer.home.caller import RUN_VARIABLES
 from peer.home.storage.paths import make_private_folder, write_private
@@ -299,7 +298,7 @@ def _profile_settings(turn: EngineRequest, sandbox: Sandbox) -> Json:
 def _install_startup_script(sandbox: Sandbox) -> dict[str, str]:
     """Return the variables that make bash and zsh prepare the sandbox before each command."""
     script = Path(sandbox.control, ".zshenv")
-    statements = build_listener_script(sandbox.control, sandbox.ports) + sandbox.startup
+    statements = build_preparation_script(sandbox)
     # A nested shell must keep the variables that the command has changed.
     script.write_bytes(os.fsencode(f"unset BASH_ENV ZDOTDIR\n{statements}"))
     return {"BASH_ENV": str(script), "ZDOTDIR": sandbox.control}

@@ -69,6 +69,29 @@ def test_edit_needs_a_unique_match_and_keeps_other_bytes_and_the_mode(
     assert os.access(work / "run", os.X_OK)
 
 
+def test_write_replaces_only_the_version_that_the_model_has_read(
+    tools: ToolProcess, work: Path
+) -> None:
+    """CONFINE-8."""
+
+    def succeeds(name: str, **arguments: object) -> bool:
+        return not tools.call_tool(name, {"path": "list", **arguments}).is_error
+
+    (work / "list").write_text("Kim\nMay\n")
+    assert not succeeds("write_file", content="Pat\n")
+    assert succeeds("read_file")
+    (work / "list").write_text("Lee\nMay\n")
+    assert succeeds("read_file", offset=2)
+    assert succeeds("edit_file", old_text="May", new_text="June")
+    assert not succeeds("write_file", content="Pat\n")
+    assert (work / "list").read_text() == "Lee\nJune\n"
+    assert succeeds("read_file", path="./list")
+    assert succeeds("edit_file", old_text="June", new_text="July")
+    assert succeeds("write_file", content="Pat\n")
+    assert succeeds("write_file", content="Ann\n")
+    assert (work / "list").read_text() == "Ann\n"
+
+
 def test_invalid_request_is_an_error_for_the_model(tools: ToolProcess, work: Path) -> None:
     os.mkfifo(work / "pipe")
     for arguments in ({}, {"path": 1}, {"path": "pipe"}, {"path": "gone"}, {"path": "\0"}):
