@@ -36,6 +36,7 @@ def build_mask_script(sandbox: Sandbox) -> str:
     for path in (*mounted, *map(os.path.realpath, mounted)):
         paths.update(map(str, PurePath(path).parents))
     paths = {path for path in paths if not has_prefix(path, sandbox.writable)} | {*sandbox.hidden}
+    paths.discard("/dev/shm")  # Semaphores need it.
     if sandbox.has_private_tmp:
         paths.discard("/tmp")
     devices = {}
