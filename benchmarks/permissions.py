@@ -15,7 +15,6 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +24,8 @@ from peer.agents.connections.permissions import CALLS_PER_DAY, is_declared_read
 from peer.agents.connections.store import PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Connection, Rule
-from peer.agents.definition.rules import hash_rule, parse_rule
+from peer.agents.definition.models.rule import parse_rule
+from peer.agents.definition.rules import hash_rule
 from soma_protocol.records import replace
 
 ROUNDS = 1
@@ -63,7 +63,7 @@ def _build_rules(suite: Mapping[str, Any], reader: Connection) -> Iterator[str |
                 for name in names
             }
             entry = {"call": tool, "per_day": CALLS_PER_DAY, "fields": fields}
-            yield parse_rule(entry, lambda *_: nullcontext(), is_http=False)
+            yield parse_rule(entry, is_http=False)
 
 
 def _list_held_tools(connection: Connection, calls: list[Any]) -> list[str]:

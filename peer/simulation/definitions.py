@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import parse_definition, parse_routine
-from peer.agents.definition.mailboxes import check_mail_routine, parse_mailbox_value
+from peer.agents.definition.mailboxes import check_mail_routine, parse_address
 from peer.agents.turn import Turn, TurnFunction
 from peer.home.local_peer import LocalPeer
 from peer.simulation.engines import EngineRunner
@@ -101,7 +101,7 @@ class DefinitionReader:
         mailboxes = [name for name, stand_in in group.connections.items() if stand_in.address]
         for name in mailboxes:
             with locate_errors(*entry, "connections", name, "address"):
-                parse_mailbox_value("address", group.connections[name].address)
+                parse_address(group.connections[name].address)
         services = self._load_services(entry, group.connections, mailboxes)
         routines = []
         for name, table in group.routines.items():

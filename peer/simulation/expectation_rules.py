@@ -10,7 +10,8 @@ from typing import NamedTuple
 from peer.agents.connections.mail.tools import list_tools
 from peer.agents.connections.permissions import is_selected
 from peer.agents.definition.config import AgentConfig, Condition, Connection, Rule, covers_tool
-from peer.agents.definition.rules import describe_condition, parse_conditions, parse_pattern
+from peer.agents.definition.rules import describe_condition, parse_pattern
+from peer.home.config.toml_source import FieldError
 from peer.simulation.mailboxes import Delivery
 from peer.simulation.scenario import (
     Expectation,
@@ -149,6 +150,8 @@ class ExpectationParser:
     def _read_call(
         self, index: int, expectation: Expectation, rule: ParsedExpectation
     ) -> ParsedExpectation:
+        from peer.agents.definition.models.rule import parse_conditions
+
         locate = partial(locate_errors, "expectations", index)
         with locate("connection"):
             connection = self._find_connection(expectation.connection, rule)
@@ -160,7 +163,11 @@ class ExpectationParser:
             if "*" not in pattern and not is_http and not is_selected(connection, pattern):
                 raise UsageError(f"{connection.name} has no such tool", "name one of its `tools`")
             arguments = _list_mail_arguments(connection, pattern) if connection.imap else None
-        conditions = parse_conditions(dict(expectation.fields), pattern, locate, is_http=is_http)
+        try:
+            conditions = parse_conditions(dict(expectation.fields), pattern, is_http=is_http)
+        except FieldError as error:
+            with locate(*error.location):
+                raise UsageError(error.problem, error.remedy) from error
         for condition in conditions:
             with locate("fields", condition.name):
                 _check_condition(condition, arguments)

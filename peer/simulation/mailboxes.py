@@ -19,7 +19,7 @@ from peer.agents.connections.mailbox.parsing import MailFile, ParsedMail, parse_
 from peer.agents.connections.mailbox.smtp import StateRecorder
 from peer.agents.connections.mailbox.transport import MailTransport
 from peer.agents.definition.config import INBOX, AgentConfig, Connection, Routine
-from peer.agents.definition.mailboxes import parse_mailbox_value
+from peer.agents.definition.mailboxes import parse_address
 from peer.home.clock import Clock
 from peer.home.local_peer import LocalPeer
 from peer.simulation.scenario import (
@@ -115,7 +115,7 @@ def _plan_delivery(
     with locate_errors("mails", index, "sender"):
         if "@" not in mail.sender or " " in mail.sender:
             raise UsageError("it needs a bare address", 'use the form sender = "guest@example.org"')
-        parse_mailbox_value("address", mail.sender)
+        parse_address(mail.sender)
     with locate_errors("mails", index, "attachments"):
         files = [_read_file(Path(path)) for path in mail.attachments]
     folder = place.mail_folder if mail.mailbox else INBOX

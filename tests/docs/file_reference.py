@@ -12,7 +12,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
-from peer.home.config.toml_model import format_toml
+from peer.home.config.toml_format import format_toml
 
 # The name of the page and of the schema in docs/reference/, and the model as MODULE:CLASS.
 FILE_MODELS: dict[str, str] = {}

@@ -1,14 +1,38 @@
-"""The declaration of a key of `agent.toml`, and the request that its functions get."""
+"""The request to define an agent, and the field of `AgentConfig` that each key of its file sets."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import os
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from peer.agents.definition.config import AgentConfig
 from peer.home.local_peer import LocalPeer
+from soma_protocol.errors import UsageError
+from soma_protocol.records import field_names
 
-NO_GRANTS = "none"  # As the only value of a repeatable option, it withdraws the earlier ones.
+RUNNER_KEYS = ("engine", "run", "python")  # Each excludes the others.
+TABLE_KEYS = ("routines", "connections")
+_RENAMED_FIELDS = {
+    "engines": "engine",
+    "command": "run",
+    "function": "python",
+    "budget_micro_usd": "budget",
+    "timeout_ms": "timeout",
+    "read_folders": "read",
+    "write_folders": "write",
+    "reads_web": "web",
+    "repositories": "repos",
+    "is_unconfined": "sandbox",
+    "exports_insights": "export",
+    "linked_insights": "read_linked",
+}
+# The field of each top-level key. The parameter of the key's option has the name of the key.
+KEY_FIELDS: Mapping[str, str] = {
+    _RENAMED_FIELDS.get(field, field): field
+    for field in field_names(AgentConfig)
+    if field not in ("directory", "confirmed_runner")
+}
 
 
 class AgentRequest(NamedTuple):
@@ -28,47 +52,16 @@ class AgentRequest(NamedTuple):
     previous: AgentConfig | None
     options: Mapping[str, Any]
 
-    def changes(self, config: AgentConfig, key: str, field: str) -> bool:
+    def changes(self, config: AgentConfig, key: str) -> bool:
         """Return whether a key is given as an option, or its field gets a new value."""
         if key in self.options or self.previous is None:
             return True
-        return bool(getattr(self.previous, field) != getattr(config, field))
+        return bool(getattr(self.previous, KEY_FIELDS[key]) != getattr(config, KEY_FIELDS[key]))
 
 
-def _keep(value: Any, request: AgentRequest) -> Any:
-    return value
-
-
-class AgentKey(NamedTuple):
-    """A top-level key of `agent.toml`. The parameter of its option has the same name.
-
-    Each function gets a value and the request, and raises `UsageError` if the value is invalid.
-
-    Attributes:
-        name: The key.
-        field: The field of `AgentConfig` that it sets.
-        annotation: The type of its value, for pydantic.
-        example: A valid value in TOML, for error messages.
-        parse: Converts the file's value to that of the field.
-        dump: Converts the field's value to that of the file.
-        convert_option: Converts the option's value to that of the file. An empty list removes the
-            key.
-        check: Checks the field's value against this machine. It is called only for a new value, so
-            that a budget can be raised while an engine or a folder is missing.
-        is_runner: Whether it chooses the runner, and so excludes the other keys that do.
-    """
-
-    name: str
-    field: str
-    annotation: Any
-    example: str
-    parse: Callable[[Any, AgentRequest], Any] = _keep
-    dump: Callable[[Any, AgentRequest], Any] = _keep
-    convert_option: Callable[[Any, AgentRequest], Any] = _keep
-    check: Callable[[Any, AgentRequest], object] = _keep
-    is_runner: bool = False
-
-
-def parse_grants(values: Sequence[str]) -> list[str]:
-    """Return the distinct values of a repeatable option, which `none` empties."""
-    return [] if list(values) == [NO_GRANTS] else list(dict.fromkeys(values))
+def split_function(reference: str) -> tuple[str, str]:
+    """Return the file and the name in `FILE:FUNCTION`, or raise `UsageError`."""
+    file, _, name = reference.rpartition(":")
+    if not file or not name.isidentifier():
+        raise UsageError(f"{reference[:80]!r} is invalid", "use the form agent.py:turn")
+    return os.path.expanduser(file), name

@@ -8,48 +8,28 @@ here changes a file or runs the agent's code, and an error names the option or t
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from difflib import get_close_matches
 from functools import partial
-from itertools import starmap
 from typing import Any
 
-from peer.agents.definition import paths
-from peer.agents.definition.config import AgentConfig, Connection, Routine
-from peer.agents.definition.connections import (
-    CONNECTION_KEYS,
-    MAX_CONNECTIONS,
-    dump_connection,
-    parse_connection_key,
-)
-from peer.agents.definition.declaration import AgentRequest
+from peer.agents.definition import machine_checks, paths
+from peer.agents.definition.config import AgentConfig, Routine
+from peer.agents.definition.declaration import KEY_FIELDS, RUNNER_KEYS, TABLE_KEYS, AgentRequest
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
-from peer.agents.definition.keys import list_keys
-from peer.agents.definition.mailboxes import (
-    check_mail_routine,
-    check_mailbox_keys,
-    check_mailbox_rule,
-)
-from peer.agents.definition.rules import parse_rule
+from peer.agents.definition.values import convert_option, dump_config
 from peer.home.config.toml_lines import find_line
-from peer.home.config.toml_source import decode_source, decode_verbatim, parse_toml
-from peer.home.schedule import NEVER, parse_schedule
-from peer.home.validation import check_utf8, validate_text
+from peer.home.config.toml_source import (
+    FieldError,
+    decode_source,
+    decode_verbatim,
+    locate_errors,
+    locate_field,
+    parse_toml,
+)
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
-MAX_ROUTINES = 50
-_TABLE_NAME = r"[a-z0-9][a-z0-9_-]{0,39}"
-_ROUTINE_EXAMPLES = {
-    "text": '"Report the sales."',
-    "every": '"0 9 * * mon-fri"',
-    "when": '"~/bin/new-orders"',
-    "watch": '"~/Scans"',
-    "mail": '"mail" or "mail/Invoices"',
-}
-_TABLES = ("routines", "connections")
 _HEADER = "# After editing this file, apply it with `peer agent add NAME`.\n"
 
 
@@ -98,8 +78,9 @@ def build_definition(
             f"{document.path} has never been applied, and the agent could have written it",
             f"delete it, or read it and apply it with `peer agent add {request.name}`",
         )
-    document.apply_options()
-    config = document.build_config(applied)
+    with document.locate_errors():
+        document.apply_options()
+        config = document.build_config(applied)
     return Definition(
         config=config,
         original=original,
@@ -115,27 +96,20 @@ def parse_definition(request: AgentRequest) -> AgentConfig:
     Raises:
         UsageError: The file is invalid.
     """
-    return _Document(request, read_definition(request.directory)).parse_config()
+    document = _Document(request, read_definition(request.directory))
+    with document.locate_errors():
+        return document.parse_config()
 
 
 def parse_routine(request: AgentRequest, name: str, table: Mapping[str, Any]) -> Routine:
     """Return the routine that a table `[routines.NAME]` defines, or raise `UsageError`."""
-    document = _Document(request._replace(options={"routines": {name: dict(table)}}), b"")
-    document.apply_options()
-    try:
-        return document.parse_routines()[0]
-    except UsageError as error:  # The caller knows the table's place.
-        problem = error.problem.removeprefix(f"routines.{name}").lstrip(".: ")
-        raise UsageError(problem, error.remedy) from error
+    from peer.agents.definition.models.agent import RoutineTable, check_table_name
+    from peer.home.config.toml_model import validate_model
 
-
-def describe_syntax() -> str:
-    """Return a line with an example for each key, below the heading of its table."""
-    lines = [f"{key.name} = {key.example}" for key in list_keys().values()]
-    lines += ["[routines.NAME]", *(f"{key} = {text}" for key, text in _ROUTINE_EXAMPLES.items())]
-    lines += ["[connections.NAME]"]
-    lines += (f"{key} = {example}" for key, (_, example) in CONNECTION_KEYS.items())
-    return "\n".join(lines)
+    with locate_errors("", ""):  # The caller knows the table's place.
+        check_table_name("routines", name)
+        routine = validate_model(RoutineTable, dict(table)).to_routine(name)
+        return machine_checks.resolve_routine(routine, request)
 
 
 def uses_model(directory: str) -> bool:
@@ -159,19 +133,19 @@ def rebuild_config(
     Raises:
         UsageError: The definition is invalid, or unsafe on this machine.
     """
-    from peer.agents.definition.engine_keys import check_sandbox
+    from peer.agents.definition.engine_keys import check_new_engines, check_sandbox
 
     applied = applied or _Document(request._replace(previous=previous), b"").render()
     document = _Document(request, applied)
-    config = document.parse_config()
-    config = replace(config, engines=previous.engines)  # The default engine is chosen only once.
-    paths.check_unconfined_paths(request, config)
-    checks: list[Callable[[], object]] = [
-        partial(key.check, getattr(config, key.field), request)
-        for key in list_keys().values()
-        if getattr(config, key.field) and key.field not in ("function", "answer_files")
+    with document.locate_errors():
+        # The default engine is chosen only once.
+        config = replace(document.parse_config(), engines=previous.engines)
+        paths.check_unconfined_paths(request, config)
+    checks = [
+        partial(check_new_engines, config, request),
+        partial(machine_checks.require_repositories, config.repositories),
+        partial(check_sandbox, config, request),
     ]
-    checks.append(partial(check_sandbox, config, request))
     missing = [path for path in paths.list_missing_paths(config) if not is_coming(path)]
     problems = [f"this machine lacks {path}" for path in missing]
     for check in checks:
@@ -189,58 +163,40 @@ class _Document:
         self.path = os.path.join(request.directory, DEFINITION_FILE)
         self._request = request
         self._original = original
-        self._keys = list_keys()
-        self._runner_keys = [key.name for key in self._keys.values() if key.is_runner]
         self._source = decode_source(self.path, original)
-        self._values = parse_toml(self.path, self._source) if original else self._dump_previous()
-
-    def _dump_previous(self) -> dict[str, Any]:
-        """Return the values that yield the stored configuration, without the defaults."""
-        previous = self._request.previous
-        if previous is None:
-            return {}
-        default = AgentConfig(directory="")
-        values = {
-            key.name: key.dump(getattr(previous, key.field), self._request)
-            for key in self._keys.values()
-            if getattr(previous, key.field) != getattr(default, key.field)
-        }
-        for routine in previous.routines:
-            table = {key: getattr(routine, key) for key in _ROUTINE_EXAMPLES}
-            table["watch"] = paths.shorten_path(routine.watch, self._request.directory)
-            tables = values.setdefault("routines", {})
-            tables[routine.name] = {key: value for key, value in table.items() if value}
-        for connection in previous.connections:
-            values.setdefault("connections", {})[connection.name] = dump_connection(connection)
-        return values
+        self._values: dict[str, Any] = {}
+        if original:
+            self._values = parse_toml(self.path, self._source)
+        elif request.previous:
+            self._values = dump_config(request.previous, request.directory)
 
     @contextmanager
-    def _locate_errors(self, *location: str | int) -> Iterator[None]:
-        """Add the key, and its line unless an option gave it, to the errors of the block."""
+    def locate_errors(self) -> Iterator[None]:
+        """Add the key, and its line unless an option gave it, to each `FieldError` of the block."""
         try:
             yield
-        except UsageError as error:
-            keys = [key for key in location if isinstance(key, str)]
-            place = f"{'.'.join(keys)[:80]}: " if location else ""
-            is_in_file = keys and keys[0] in self._values.keys() - self._request.options
-            if self._original and is_in_file:
-                place = f"{self.path}, line {find_line(self._source, location)}: {place}"
-            raise UsageError(place + error.problem, error.remedy) from error
+        except FieldError as error:
+            key, name = (*error.location, "", "")[:2]
+            options = self._request.options
+            is_option = name in options.get(key, ()) if key in TABLE_KEYS else key in options
+            is_in_file = key in self._values and not is_option
+            with locate_errors(self.path, self._source if is_in_file else ""):
+                raise
 
     def apply_options(self) -> None:
         """Set the keys for which options were given. A runner replaces the earlier one."""
         options = self._request.options
-        if options.keys() & self._runner_keys:
-            for name in self._runner_keys:
-                self._values.pop(name, None)
-        for name, value in options.items():
-            if name in _TABLES:  # They are added to those of the file.
-                self._values[name] = self._values.get(name, {}) | value
+        if options.keys() & RUNNER_KEYS:
+            for key in RUNNER_KEYS:
+                self._values.pop(key, None)
+        for key, value in options.items():
+            if key in TABLE_KEYS:  # They are added to those of the file.
+                self._values[key] = self._values.get(key, {}) | value
                 continue
-            with self._locate_errors(name):
-                self._values[name] = self._keys[name].convert_option(value, self._request)
-            if self._values[name] == []:
-                del self._values[name]
+            with locate_field(key):
+                self._values[key] = convert_option(key, value, self._request.directory)
+            if self._values[key] == []:
+                del self._values[key]
 
     def render(self) -> bytes:
         """Return the file's content with the present values, and with its comments."""
@@ -261,14 +217,14 @@ class _Document:
     def _add_new_keys(self, text: str) -> str:
         """Add a line for each new key, which tomlkit would put below a table's comment."""
         known = parse_toml(self.path, self._source)
-        tables = [name for name in _TABLES if name in known]
+        tables = [name for name in TABLE_KEYS if name in known]
         if not tables:
             return text
         lines = text.split("\n")
         index = min(find_line(self._source, (name,)) for name in tables) - 1
         while index and lines[index - 1].lstrip()[:1] in ("", "#"):
             index -= 1
-        new_keys = [key for key in self._values if key not in (*known, *_TABLES)]
+        new_keys = [key for key in self._values if key not in (*known, *TABLE_KEYS)]
         ending = "\r" if "\r\n" in text else ""
         lines[index:index] = [f'{key} = ""{ending}' for key in new_keys]
         return "\n".join(lines)
@@ -279,14 +235,14 @@ class _Document:
         if previous is None:
             return []
         given = set(self._request.options)
-        if given.intersection(self._runner_keys):
-            given.update(self._runner_keys)
+        if given.intersection(RUNNER_KEYS):
+            given.update(RUNNER_KEYS)
         names = [
-            key.name
-            for key in self._keys.values()
-            if key.name not in given and getattr(previous, key.field) != getattr(config, key.field)
+            key
+            for key in KEY_FIELDS
+            if key not in (*given, *TABLE_KEYS) and self._request.changes(config, key)
         ]
-        for table in _TABLES:
+        for table in TABLE_KEYS:
             added = self._request.options.get(table, {})
             changed = set(getattr(previous, table)) ^ set(getattr(config, table))
             names += sorted(
@@ -296,74 +252,31 @@ class _Document:
 
     def parse_config(self) -> AgentConfig:
         """Return the configuration without a default engine, even if its paths do not exist."""
-        request = self._request
-        self._check_key_names(self._values, [*self._keys, *_TABLES])
-        runners = [name for name in self._values if name in self._runner_keys]
-        if len(runners) > 1:
-            with self._locate_errors(runners[1]):
-                raise UsageError("an agent has one runner", f"keep {' or '.join(runners)}")
-        fields = {}
-        for key in (self._keys[name] for name in self._values if name not in _TABLES):
-            with self._locate_errors(key.name):
-                value = _check_type(self._values[key.name], key.annotation, key.name, key.example)
-                fields[key.field] = key.parse(value, request)
-        connections = self._list_tables("connections", MAX_CONNECTIONS)
-        config = AgentConfig(
-            directory=request.directory,
-            routines=self.parse_routines(),
-            connections=tuple(starmap(self._parse_connection, connections)),
-            **fields,
-        )
-        for index, routine in enumerate(config.routines):
-            if routine.mail:
-                with self._locate_errors("routines", routine.name, "mail"):
-                    check_mail_routine(routine, config.routines[:index], config.connections)
-        with self._locate_errors("write"):
-            paths.check_own_folders(config)
-        return config
+        from peer.agents.definition.models.agent import AgentFile
+        from peer.home.config.toml_model import validate_model
 
-    def parse_routines(self) -> tuple[Routine, ...]:
-        return tuple(starmap(self._parse_routine, self._list_tables("routines", MAX_ROUTINES)))
+        config = validate_model(AgentFile, self._values).to_config(self._request.directory)
+        return machine_checks.resolve_config(config, self._request)
 
     def build_config(self, applied: bytes | None) -> AgentConfig:
         """Return the checked configuration. `applied` is as in `build_definition`."""
-        from peer.agents.definition.engine_keys import check_sandbox
+        from peer.agents.definition.engine_keys import check_new_engines, check_sandbox
 
         request = self._request
         config = self.parse_config()
-        for routine in config.routines:
-            if routine.watch and self._is_new(routine):
-                with self._locate_errors("routines", routine.name, "watch"):
-                    paths.require_folder(routine.watch)
-        runners = [name for name in self._values if name in self._runner_keys]
+        machine_checks.require_new_files(config, request)
+        with locate_field("engine"):
+            check_new_engines(config, request)
+        runners = self._values.keys() & RUNNER_KEYS
         if not runners:
             config = replace(config, engines=self._choose_engines(applied))
         is_confirmed = request.previous and request.previous.confirmed_runner == config.runner
         if is_confirmed and config.needs_answer_confirmation:
             config = replace(config, confirmed_runner=config.runner)
-        is_moved = request.previous is not None and request.previous.directory != request.directory
-        for key in (self._keys[name] for name in self._values if name not in _TABLES):
-            if request.changes(config, key.name, key.field) or (is_moved and key.name == "python"):
-                with self._locate_errors(key.name):
-                    key.check(getattr(config, key.field), request)
-        paths.check_unconfined_paths(request, config, self._locate_errors)
-        with self._locate_errors(*runners):
+        paths.check_unconfined_paths(request, config)
+        with locate_field(*runners):
             check_sandbox(config, request)
         return config
-
-    def _check_key_names(
-        self, table: Mapping[str, Any], known: Collection[str], *location: str
-    ) -> None:
-        for name in (name for name in table if name not in known):
-            with self._locate_errors(*location, name):
-                if not location and name == "mcp":
-                    raise UsageError(
-                        "servers are now connections", "remove it, and add --import-mcp"
-                    )
-                if location and name in self._keys:
-                    raise UsageError("this table has no such key", "move it above the first table")
-                choices = get_close_matches(name.lower(), known, 1) or known
-                raise UsageError("unknown key", f"use {', '.join(choices)}")
 
     def _choose_engines(self, applied: bytes | None) -> tuple[str, ...]:
         """Return the default engine. It is chosen once, so that other edits do not change it."""
@@ -372,113 +285,6 @@ class _Document:
         previous = self._request.previous
         if previous and previous.engines and applied:
             earlier = parse_toml(self.path, decode_source(self.path, applied))
-            if not earlier.keys() & self._runner_keys:
+            if not earlier.keys() & RUNNER_KEYS:
                 return previous.engines
         return (choose_default_engine(self._request.host),)
-
-    def _list_tables(self, key: str, limit: int) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yield the name and the values of each routine or connection."""
-        tables = self._values.get(key, {})
-        wrong_type = UsageError("the type is wrong", f"start each one with [{key}.NAME]")
-        with self._locate_errors(key):
-            if not isinstance(tables, dict):
-                raise wrong_type
-        for index, (name, table) in enumerate(tables.items()):
-            with self._locate_errors(key, name):
-                if index == limit:
-                    raise UsageError(f"an agent can have {limit} {key}", "combine some")
-                if not isinstance(table, dict):
-                    raise wrong_type
-                if not re.fullmatch(_TABLE_NAME, name):
-                    raise UsageError("the name is invalid", "use up to 40 of a-z, 0-9, - and _")
-            yield name, table
-
-    def _parse_connection(self, name: str, table: dict[str, Any]) -> Connection:
-        self._check_key_names(table, CONNECTION_KEYS, "connections", name)
-        with self._locate_errors("connections", name):
-            check_mailbox_keys(table)
-            if len(table.keys() & {"url", "mcp", "imap"}) != 1:
-                raise UsageError(
-                    "a connection has one service",
-                    "set url for an HTTP API, imap for a mailbox, or else mcp",
-                )
-        fields: dict[str, Any] = {}
-        for key in sorted(table, key=list(CONNECTION_KEYS).index):
-            annotation, example = CONNECTION_KEYS[key]
-            with self._locate_errors("connections", name, key):
-                _check_type(table[key], annotation, key, example)
-                fields |= parse_connection_key(table, key) if key != "allow" else {}
-        locate = partial(self._locate_errors, "connections", name, "allow")
-        fields["allow"] = tuple(
-            parse_rule(entry, partial(locate, index), is_http="url" in table)
-            for index, entry in enumerate(table.get("allow", ()))
-        )
-        for index, rule in enumerate(fields["allow"] if "imap" in table else ()):
-            with locate(index):
-                check_mailbox_rule(rule)
-        connection = Connection(name=name, **fields)
-        previous = self._request.previous
-        with self._locate_errors("connections", name, "mcp"):
-            if not (previous and connection in previous.connections):
-                paths.check_server_command(connection, self._request.directory)
-        return connection
-
-    def _parse_routine(self, name: str, table: dict[str, Any]) -> Routine:
-        with self._locate_errors("routines", name):
-            if name == "heartbeat":
-                raise UsageError(
-                    "this routine is built in",
-                    "set `every` at the top of the file and write HEARTBEAT.md, or rename it",
-                )
-        self._check_key_names(table, _ROUTINE_EXAMPLES, "routines", name)
-        fields = {}
-        for key, value in table.items():
-            with self._locate_errors("routines", name, key):
-                text = _check_type(value, str, key, _ROUTINE_EXAMPLES[key])
-                fields[key] = self._parse_routine_value(key, text)
-        routine = Routine(name=name, **fields)
-        self._check_routine(routine)
-        return routine
-
-    def _parse_routine_value(self, key: str, text: str) -> str:
-        if key == "every":
-            return "" if text == NEVER else parse_schedule(text)
-        if key == "watch":
-            return paths.resolve_granted_folder(text, self._request)
-        return validate_text(text).strip()
-
-    def _is_new(self, routine: Routine) -> bool:
-        previous, directory = self._request.previous, self._request.directory
-        return not (previous and previous.directory == directory and routine in previous.routines)
-
-    def _check_routine(self, routine: Routine) -> None:
-        request = self._request
-        with self._locate_errors("routines", routine.name):
-            if not routine.text:
-                raise UsageError("it has no text", f"add text = {_ROUTINE_EXAMPLES['text']}")
-        with self._locate_errors("routines", routine.name, "when"):
-            if routine.when and not routine.every:
-                raise UsageError("the command has no schedule", 'add a line such as every = "5m"')
-        if not self._is_new(routine):
-            return
-        with self._locate_errors("routines", routine.name, "when"):
-            paths.check_condition(routine.when, request.directory)
-        with self._locate_errors("routines", routine.name, "watch"):
-            if routine.watch:
-                paths.check_watched_folder(routine.watch, request)
-
-
-def _check_type(value: Any, annotation: Any, key: str, example: str) -> Any:
-    """Return a value if it has a type and its texts are usable, or else raise `UsageError`."""
-    from pydantic import TypeAdapter, ValidationError
-
-    texts = list(value.values()) if isinstance(value, dict) else value
-    for text in texts if isinstance(texts, list) else [texts]:
-        if isinstance(text, str):
-            check_utf8(text, "the value")
-            if "\0" in text:
-                raise UsageError("the value contains a null character", "remove it")
-    try:
-        return TypeAdapter(annotation).validate_python(value, strict=True)
-    except ValidationError as error:
-        raise UsageError("the type is wrong", f"use the form {key} = {example}") from error

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from peer.agents.definition.config import Rule, load_agent_config, save_agent_config
@@ -19,7 +19,7 @@ from peer.agents.definition.directory import (
     read_definition,
     write_definition,
 )
-from peer.agents.definition.rules import dump_rule, format_rule_table, parse_rule
+from peer.agents.definition.rules import dump_rule, format_rule_table
 from peer.home.config.toml_lines import KeyPath, scan_statements
 from peer.home.config.toml_source import decode_source, parse_toml
 from peer.home.storage import Home, paths, state_keys
@@ -142,8 +142,10 @@ def _edit_text(content: bytes, name: str, rule: str | Rule, *, is_present: bool)
 
 
 def _defines(entry: object, rule: str | Rule, *, is_http: bool) -> bool:
+    from peer.agents.definition.models.rule import parse_rule
+
     try:
-        return parse_rule(entry, lambda *_: nullcontext(), is_http=is_http) == rule
+        return parse_rule(entry, is_http=is_http) == rule
     except UsageError:
         return False
 

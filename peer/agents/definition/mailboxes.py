@@ -1,85 +1,24 @@
-"""Check the keys of a mailbox and of the routines that watch one, and describe what they grant."""
+"""Check mail addresses and the routines that watch a mailbox, and describe its risks."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any
-from urllib.parse import urlsplit
+from collections.abc import Iterator, Sequence
 
-from peer.agents.definition.config import (
-    SECRET_REFERENCE,
-    SENDING_TOOLS,
-    Connection,
-    Routine,
-    Rule,
-    covers_tool,
-)
+from peer.agents.definition.config import Connection, Routine
 from soma_protocol.errors import UsageError
 
 ADDRESS = r"[a-z0-9!#$%&'*+/=?^_`{|}~.-]{1,64}@[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
-# The type of each key, for pydantic, and an example.
-MAILBOX_KEYS: Mapping[str, tuple[Any, str]] = {
-    "imap": (str, '"imaps://imap.example.org"'),
-    "smtp": (str, '"smtps://smtp.example.org"'),
-    "address": (str, '"bookings@example.org"'),
-    "display_name": (str, '"Seaside Flat"'),
-    "user": (str, '"bookings"'),
-    "password": (str, '"${MAIL_PASSWORD}"'),
-}
-_MAX_NAME_CHARS = 200
-_SHARED_KEYS = ("description", "allow", "oauth", "tools")
 
 
-def check_mailbox_keys(keys: Collection[str]) -> None:
-    """Raise `UsageError` unless a connection with these keys is a complete mailbox, or none."""
-    if "imap" not in keys:
-        if misplaced := [key for key in keys if key in MAILBOX_KEYS]:
-            example = MAILBOX_KEYS["imap"][1]
-            raise UsageError(f"only a mailbox has {misplaced[0]}", f"add imap = {example}")
-    elif misplaced := [key for key in keys if key not in (*MAILBOX_KEYS, *_SHARED_KEYS)]:
-        raise UsageError(f"a mailbox has no {misplaced[0]}", "remove it")
-    elif "address" not in keys:
-        raise UsageError("it has no address", f"add address = {MAILBOX_KEYS['address'][1]}")
-    elif ("password" in keys) == ("oauth" in keys):
-        example = MAILBOX_KEYS["password"][1]
-        raise UsageError("a mailbox has one login", f"set password = {example}, or else oauth")
-
-
-def parse_mailbox_value(key: str, text: str) -> str:
-    """Return the value of one of `MAILBOX_KEYS`, or raise `UsageError`, which does not quote it."""
-    remedy = f"use the form {key} = {MAILBOX_KEYS[key][1]}"
-    if key == "password" and not re.fullmatch(SECRET_REFERENCE, text):
+def parse_address(text: str) -> str:
+    """Return an e-mail address in lower case, or raise `UsageError`, which does not quote it."""
+    if not re.fullmatch(ADDRESS, text.lower()):
         raise UsageError(
-            "the agent could read a password in this file",
-            "write ${KEY} in its place, and store it with `peer agent secret NAME KEY`",
+            "the address is invalid",
+            'use the form "bookings@example.org"; a name belongs in display_name',
         )
-    if key == "address" and not re.fullmatch(ADDRESS, text := text.lower()):
-        raise UsageError("the address is invalid", f"{remedy}; a name belongs in display_name")
-    if key in ("user", "display_name") and not (
-        0 < len(text) <= _MAX_NAME_CHARS and text.isprintable()
-    ):
-        raise UsageError("the name is invalid", remedy)
-    if key in ("imap", "smtp") and not _is_server_url(key, text):
-        raise UsageError("the URL is invalid", f"{remedy}, or {key}://HOST:PORT for STARTTLS")
-    return text
-
-
-def _is_server_url(scheme: str, text: str) -> bool:
-    try:
-        has_port = urlsplit(text).port != 0
-    except ValueError:
-        return False
-    host = r"(?:[A-Za-z0-9_][A-Za-z0-9_.-]*|\[[0-9A-Fa-f:]+\])"
-    return has_port and bool(re.fullmatch(rf"{scheme}s?://{host}(:\d+)?/?", text))
-
-
-def check_mailbox_rule(rule: str | Rule) -> None:
-    """Raise `UsageError` if an entry of a mailbox's `allow` covers none of its changing tools."""
-    if not any(covers_tool(rule, tool) for tool in (*SENDING_TOOLS, "move")):
-        raise UsageError(
-            "a mailbox's rule is for reply, send or move", "remove it; the other tools are free"
-        )
+    return text.lower()
 
 
 def check_mail_routine(

@@ -15,8 +15,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from peer.agents.definition import paths
-from peer.agents.definition.config import AgentConfig, Connection
-from peer.agents.definition.connections import parse_connection_key
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.directory import read_beginning
 from peer.home.secret_formats import locate_formats
@@ -88,10 +87,11 @@ def read_servers(request: AgentRequest, config: AgentConfig) -> list[ImportedSer
 def _check_table(
     name: str, table: dict[str, Any], request: AgentRequest, config: AgentConfig
 ) -> None:
-    fields: dict[str, Any] = {}
-    for key in table:
-        fields |= parse_connection_key(table, key)
-    connection = Connection(name=name, **fields)
+    from peer.agents.definition.models.connection import LocalServer, RemoteServer
+    from peer.home.config.toml_model import validate_model
+
+    model = LocalServer if isinstance(table["mcp"], list) else RemoteServer
+    connection = validate_model(model, table).to_connection(name)
     if connection.mcp_command:
         paths.check_server_command(connection, request.directory)
         paths.check_unconfined_paths(request, replace(config, connections=(connection,)))

@@ -11,8 +11,8 @@ import os
 import re
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, nullcontext
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
 from fnmatch import fnmatch
 from itertools import pairwise
 from pathlib import PurePath
@@ -46,10 +46,8 @@ def resolve_path(text: str, directory: str) -> str:
     """Return the absolute path, without links, of a path in the definition in `directory`.
 
     Raises:
-        UsageError: The path is empty, or follows a link that the agent could have made.
+        UsageError: The path follows a link that the agent could have made.
     """
-    if not text.strip():
-        raise UsageError("the path is empty", "name a folder, or remove the key")
     path = os.path.join(directory, os.path.expanduser(text))
     for step in _list_steps(path):
         if PurePath(step).is_relative_to(directory) and os.path.islink(step):
@@ -144,7 +142,7 @@ def resolve_granted_folder(text: str, request: AgentRequest) -> str:
     """Return the absolute path, without links, of a folder in the key `read`, `write` or `watch`.
 
     Raises:
-        UsageError: The path is empty, or an engine could make it lead elsewhere (FILES-2).
+        UsageError: An engine could make the path lead elsewhere (FILES-2).
     """
     folder = resolve_path(text, request.directory)
     path = os.path.join(request.directory, os.path.expanduser(text))
@@ -326,25 +324,19 @@ def list_server_paths(connection: Connection) -> list[str]:
     return list(dict.fromkeys(filter(os.path.isabs, map(os.path.expanduser, parts))))
 
 
-def check_unconfined_paths(
-    request: AgentRequest,
-    config: AgentConfig,
-    locate_errors: Callable[..., AbstractContextManager[None]] = lambda *_: nullcontext(),
-) -> None:
+def check_unconfined_paths(request: AgentRequest, config: AgentConfig) -> None:
     """Raise `UsageError` if an engine could change what runs outside its sandbox (HOSTED-4).
 
     Args:
         request: The agent, which is compared with itself and with all others of the home.
         config: Its new configuration.
-        locate_errors: Given the path of one of its keys, returns the context for an error there.
     """
     name = request.name
     others = load_other_agents(request.host, name)
     for location, path in _list_unconfined_paths(config):
         for writer_name, writer in (*others.items(), (name, config)):
             if can_write(writer, path):
-                with locate_errors(*location):
-                    raise _make_rewrite_error("it", path, writer_name)
+                raise _make_rewrite_error("it", path, writer_name, location)
     for other_name, other in others.items():
         for location, path in _list_unconfined_paths(other):
             if can_write(config, path):
@@ -363,10 +355,15 @@ def check_teammates(config: AgentConfig, teammates: Mapping[str, AgentConfig]) -
                 raise _make_rewrite_error(f"`{'.'.join(location)}`", path, name)
 
 
-def _make_rewrite_error(subject: str, path: str, writer_name: str) -> UsageError:
-    return UsageError(
+def _make_rewrite_error(
+    subject: str, path: str, writer_name: str, location: tuple[str, ...] = ()
+) -> UsageError:
+    from peer.home.config.toml_source import FieldError  # A tick rarely needs TOML.
+
+    return FieldError(
         f"{subject} uses {path}, which the engine of {writer_name} can change from its sandbox",
         f"keep such files outside the directory and the `write` folders of {writer_name}",
+        location,
     )
 
 

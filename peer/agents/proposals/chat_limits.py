@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import PurePath
 
 from peer.agents.definition.config import AgentConfig, Routine
-from peer.agents.definition.keys import list_keys
+from peer.agents.definition.declaration import KEY_FIELDS
 from soma_protocol.records import field_names
 
 _AGENT_FIELDS = ("role", "every")
@@ -20,7 +20,7 @@ _ROUTINE_FIELDS = ("name", "text")
 
 def list_terminal_keys(before: AgentConfig, after: AgentConfig) -> list[str]:
     """Return the keys of `agent.toml` whose change only a terminal may approve."""
-    key_names = {key.field: key.name for key in list_keys().values()}
+    key_names = {field: key for key, field in KEY_FIELDS.items()}
     keys = [
         key_names.get(field, field)
         for field in _list_changed_fields(before, after)

@@ -14,7 +14,6 @@ import hashlib
 import json
 import os
 import re
-import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
@@ -22,6 +21,7 @@ from typing import NamedTuple
 from peer.agents.connections.login_store import list_missing_logins
 from peer.agents.definition.config import AgentConfig, dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
+from peer.agents.definition.declaration import RUNNER_KEYS
 from peer.agents.definition.description import list_risks
 from peer.agents.definition.directory import (
     DEFINITION_FILE,
@@ -29,7 +29,6 @@ from peer.agents.definition.directory import (
     list_entries,
     read_definition,
 )
-from peer.agents.definition.document import describe_syntax
 from peer.agents.definition.engine_keys import list_folder_omissions
 from peer.agents.definition.engine_options import choose_default_engine
 from peer.agents.definition.oauth import describe_missing_login
@@ -40,6 +39,7 @@ from peer.agents.plan_description import describe_plan, list_plan_risks
 from peer.agents.proposals.admission import admit_agent
 from peer.agents.proposals.chat_limits import list_terminal_keys
 from peer.agents.workspace.edits import Edit, check_edit, check_text, edit_content, read_content
+from peer.home.config.toml_source import parse_toml
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.platform.untrusted_files import replace_untrusted_file
@@ -98,6 +98,8 @@ def get_new_name(path: str) -> str:
 
 def describe_usage(agent: LocalPeer) -> str:
     """Return all that a model needs to write a definition, including its present one."""
+    from peer.agents.definition.models.agent import describe_syntax
+
     parts = [_USAGE, f"The keys, with examples:\n{describe_syntax()}"]
     with open_host(agent) as host:
         try:
@@ -192,8 +194,8 @@ def _plan_new_agent(
 
 def _add_engine(text: str, proposer: AgentConfig) -> str:
     """Give a definition without a runner its proposer's engines, which are known to work here."""
-    with suppress(tomllib.TOMLDecodeError):  # Planning reports that.
-        if proposer.engines and tomllib.loads(text).keys().isdisjoint(["engine", "run", "python"]):
+    with suppress(UsageError):  # Planning reports that.
+        if proposer.engines and parse_toml(DEFINITION_FILE, text).keys().isdisjoint(RUNNER_KEYS):
             first, *others = proposer.engines
             return f"engine = {json.dumps([first, *others] if others else first)}\n{text}"
     return text

@@ -7,9 +7,8 @@ slow to import, so import this module and the models only when a file must be ch
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from difflib import get_close_matches
 from typing import Annotated, Any
 
@@ -25,22 +24,23 @@ from pydantic import (
 )
 from pydantic_core import ErrorDetails
 
+from peer.home.config.toml_format import format_toml
 from peer.home.config.toml_lines import KeyPath
 from peer.home.config.toml_source import (
     BACKSLASH_REMEDY,
     FieldError,
     find_stray_character,
     locate_errors,
+    locate_field,
     parse_toml,
 )
-from soma_protocol.errors import UsageError
 
 _TYPE_NAMES = {
     "string_type": "a text in quotes",
     "int_type": "a whole number without quotes",
     "float_type": "a number without quotes",
     "finite_number": "a finite number",
-    "bool_type": "true or false, without quotes",
+    "bool_type": "true or false without quotes",
     "list_type": "a list in square brackets",
     "dict_type": "a table",
     "model_type": "a table",
@@ -116,11 +116,8 @@ def checked_by(parse: Callable[[Any], Any]) -> AfterValidator:
     """Return the annotation that passes a value through a function, which raises `UsageError`."""
 
     def validate(value: Any) -> Any:
-        try:
+        with locate_field():
             return parse(value)
-        except UsageError as error:
-            location = error.location if isinstance(error, FieldError) else ()
-            raise FieldError(error.problem, error.remedy, location) from error
 
     return AfterValidator(validate)
 
@@ -197,23 +194,9 @@ def _follow(value: Any, parts: KeyPath) -> KeyPath:
 
 
 def _describe_types(mistakes: list[ErrorDetails]) -> str:
-    expected = " or ".join(dict.fromkeys(_TYPE_NAMES[mistake["type"]] for mistake in mistakes))
+    kinds = dict.fromkeys(mistake["type"] for mistake in mistakes)
+    names = [_TYPE_NAMES[kind] for kind in kinds if kind != "int_type" or "float_type" not in kinds]
+    expected = (", or " if names[2:] else " or ").join(names)
     text = mistakes[0]["input"]
     has_comma = "number" in expected and isinstance(text, str) and re.fullmatch(r"[\d.]+,\d+", text)
     return f"{expected} and without a comma" if has_comma else expected
-
-
-def format_toml(value: Any) -> str:
-    """Return a value on one line, with escapes for the characters that an editor would hide."""
-    if isinstance(value, Mapping):
-        pairs = ", ".join(f"{format_key(key)} = {format_toml(item)}" for key, item in value.items())
-        return f"{{ {pairs} }}" if pairs else "{}"
-    if isinstance(value, list | tuple):
-        return f"[{', '.join(map(format_toml, value))}]"
-    text = json.dumps(value, ensure_ascii=False)
-    return "".join(char if char.isprintable() else f"\\U{ord(char):08X}" for char in text)
-
-
-def format_key(name: str) -> str:
-    """Return a key, in quotes if it needs them."""
-    return name if re.fullmatch("[A-Za-z0-9_-]+", name) else format_toml(name)

@@ -145,6 +145,16 @@ def locate_errors(path: str, source: str, *location: str | int) -> Iterator[None
         ) from error
 
 
+@contextmanager
+def locate_field(*location: str | int) -> Iterator[None]:
+    """Turn each `UsageError` of the block into a `FieldError` at or below a location."""
+    try:
+        yield
+    except UsageError as error:
+        location += error.location if isinstance(error, FieldError) else ()
+        raise FieldError(error.problem, error.remedy, location) from error
+
+
 def find_stray_character(text: str) -> tuple[str, str] | None:
     """Return the problem and the fix if a text has a curly quote or an invisible character."""
     for char in text:

@@ -11,7 +11,6 @@ import shutil
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -27,7 +26,8 @@ from peer.agents.connections.secrets import mask_files, mask_text, save_secret
 from peer.agents.connections.transport import NotSentError, Reply, ReplyFile
 from peer.agents.connections.uploads import load_upload, prune_files, store_file
 from peer.agents.definition.config import Condition, Connection, Rule
-from peer.agents.definition.rules import dump_rule, parse_rule
+from peer.agents.definition.models.rule import parse_rule
+from peer.agents.definition.rules import dump_rule
 from peer.agents.turn import TurnFunction
 from peer.agents.upload_paths import attach_files
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
@@ -254,7 +254,7 @@ def test_approval_for_good_covers_other_files_and_versions_as_chosen() -> None:
     call = Call("shop", "PUT", "/a", "", "Depth: 0\nIf-Match: 1", "scan=a (1 bytes, sha256:0)")
     connection = Connection(name="shop", url="https://shop.test")
     rule = build_rule(connection, call, DecisionOptions(any_fields=("scan.upload",)))
-    assert parse_rule(dump_rule(rule), lambda *_: nullcontext(), is_http=True) == rule
+    assert parse_rule(dump_rule(rule), is_http=True) == rule
     other = call._replace(headers="Depth: 0\nIf-Match: 2", uploads="scan=b (1 bytes, sha256:1)")
     verdicts = [
         match_call(replace(connection, allow=(rule,)), each, []).rule

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from contextlib import nullcontext
 from fractions import Fraction
 from typing import Any
 from urllib.parse import parse_qsl, urlencode, urlsplit
@@ -21,7 +20,8 @@ from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.rules import build_rule
 from peer.agents.connections.store import PastCall
 from peer.agents.definition.config import Connection, Rule
-from peer.agents.definition.rules import dump_rule, format_rule_table, hash_rule, parse_rule
+from peer.agents.definition.models.rule import parse_rule
+from peer.agents.definition.rules import dump_rule, format_rule_table, hash_rule
 from peer.trust.approvals.store import NO_OPTIONS, DecisionOptions
 from soma_protocol.records import replace
 
@@ -38,7 +38,7 @@ REFUNDS = {
 
 
 def load(entry: Any) -> str | Rule:
-    return parse_rule(entry, lambda *_: nullcontext(), is_http=True)
+    return parse_rule(entry, is_http=True)
 
 
 def make_call(body: Any, path: str = "/refunds", method: str = "POST") -> Call:

@@ -26,7 +26,7 @@ LOCAL = 'mcp = ["uvx", "mail-server"]\n'
 BAD_TABLES = [
     ("", 4, "url"),
     (URL + LOCAL, 4, "url"),
-    (f"{URL}alow = []\n", 6, "use allow"),
+    (f"{URL}alow = []\n", 6, "did you mean allow?"),
     (f'{URL}allow = "POST /notes"\n', 6, "allow = ["),
     (f'{URL}allow = ["/notes"]\n', 6, "POST /"),
     (f'{URL}env = {{ A = "b" }}\n', 6, "remove"),
