@@ -1,4 +1,4 @@
-"""Read PDF files and spreadsheets, which strangers may have written (FILES-4, FILES-5).
+"""Read PDF files, spreadsheets and texts, which strangers may have written (FILES-4, FILES-5).
 
 The parser runs within limits, in a sandbox that has no network and shows only Python, its libraries
 and the system's programs. The file arrives on standard input. No error quotes the file, because
@@ -8,6 +8,7 @@ errors are not shown as untrusted text.
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -23,6 +24,7 @@ from peer.engines.sandbox.probe import SANDBOX_REMEDY
 from peer.home.processes.subprocesses import run_bounded
 from peer.home.storage.paths import SANDBOX_FOLDER_PREFIX
 from peer.platform import document_parser as parser
+from peer.platform.encoding import decode_bytes
 from peer.platform.process_trees import start_process_tree
 from peer.platform.processes import list_descendants, measure_memory
 from peer.platform.temporary import open_temporary_directory
@@ -37,10 +39,6 @@ _FAILURES = {
     parser.ENCRYPTED: ("is protected by a password", "ask its sender for a copy without one"),
     parser.BROKEN: ("is damaged or too large", _OTHER_COPY),
     parser.CLOSED_WORKBOOK: ("is damaged, has a password, or is no spreadsheet", _OTHER_COPY),
-    parser.UNKNOWN_FORMAT: (
-        "is neither a PDF file nor a spreadsheet (xlsx, xls or ods)",
-        "read a text file or an image directly",
-    ),
     parser.NO_TEXT: (
         "has no text, so it is probably a scan",
         "ask its sender for a copy with text, or tell your owner; do not guess its content",
@@ -48,6 +46,7 @@ _FAILURES = {
     parser.NO_MEMORY: ("needs too much memory", _OTHER_COPY),
     parser.NO_LIBRARY: ("needs a library that is missing", "install this program again"),
 }
+_TOO_LONG = (f"has over {MAX_TEXT_BYTES >> 20} MiB of text", _OTHER_COPY)
 _UNCONFINED = "[This machine has no working sandbox, so the file was read without one.]"
 
 
@@ -59,7 +58,7 @@ class _Output(NamedTuple):
 
 
 def extract_text(chunks: Iterable[bytes], *, needs_sandbox: bool) -> str:
-    """Return the text of a PDF file or a spreadsheet. Remarks in brackets name all omissions.
+    """Return the text of a PDF file, a spreadsheet or a text file, with remarks in brackets.
 
     Args:
         chunks: The file's content.
@@ -76,7 +75,20 @@ def extract_text(chunks: Iterable[bytes], *, needs_sandbox: bool) -> str:
         content += chunk
         if len(content) > MAX_FILE_BYTES:
             raise UsageError(f"the file is larger than {MAX_FILE_BYTES >> 20} MiB", _OTHER_COPY)
-    return _convert(content, needs_sandbox=needs_sandbox)
+    if parser.is_pdf(content) or content.startswith(parser.WORKBOOK_SIGNATURES):
+        return _convert(content, needs_sandbox=needs_sandbox)
+    is_cut = len(content) > MAX_TEXT_BYTES
+    decoded = decode_bytes(bytes(content[:MAX_TEXT_BYTES]), is_cut=is_cut)
+    if decoded.is_binary:
+        raise SomaError(
+            "the file is neither text, a PDF file nor a spreadsheet (xlsx, xls or ods)",
+            "read an image directly, or ask its sender for another format",
+        )
+    text = re.sub(r"\r\n?", "\n", decoded.text)
+    text = decoded._replace(
+        text=text[: text.rfind("\n") + 1 or None] if is_cut else text
+    ).annotate()
+    return _format_output(_Output(text.encode(), _TOO_LONG if is_cut else None))
 
 
 def _convert(content: bytearray, *, needs_sandbox: bool) -> str:
@@ -128,7 +140,7 @@ def _run_parser(launch: Launch, content: bytearray) -> _Output | None:
         return _Output(text, (f"takes longer than {TIMEOUT_S} seconds to read", _OTHER_COPY))
     if output.exceeded:
         whole_lines = text[: text.rfind(b"\n") + 1]  # Half a row could show half an amount.
-        return _Output(whole_lines, (f"has over {MAX_TEXT_BYTES >> 20} MiB of text", _OTHER_COPY))
+        return _Output(whole_lines, _TOO_LONG)
     code = process.returncode
     if code in (-signal.SIGABRT, 128 + signal.SIGABRT):  # Rust aborts if an allocation fails.
         code = parser.NO_MEMORY

@@ -38,6 +38,7 @@ from peer.home.repository import list_working_trees, query_git
 from peer.home.secret_files import list_stored_tokens, load_connection_secrets
 from peer.home.secret_formats import OWN_FORMAT, locate_formats
 from peer.home.storage.paths import get_home_root
+from peer.platform.encoding import decode_bytes
 from peer.platform.file_search import ListingCache, search_files
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, UsageError
@@ -396,7 +397,9 @@ def _read_values(root: str, path: str, follows_links: bool, includes_settings: b
         root, path = os.path.split(os.path.realpath(path))
     content = ""
     with suppress(OSError, UsageError), open_untrusted_file(root, path) as file:
-        content = file.read(_MAX_FILE_BYTES).decode("utf-8-sig", "replace")
+        data = file.read(_MAX_FILE_BYTES)
+        # A program may print a value as text, or as the file's own bytes.
+        content = "\n".join({decode_bytes(data).text, data.decode(errors="replace")})
     values = set[str]()
     for name, double_quoted, single_quoted, bare in re.findall(_ASSIGNMENT, content):
         value = double_quoted or single_quoted or re.split(r"\s#", bare)[0].strip()

@@ -6,7 +6,7 @@
     forking     running a module in a process that has its imports already
     locks       exclusive file locks
     open_files  whether other programs are using a file
-    encoding    UTF-8 and byte order marks
+    encoding    text in any encoding
     dates       times outside the range of the C library
     terminal    terminal detection and width
     sleep       keeping the machine awake
@@ -15,7 +15,7 @@
     system      the current user, the data directory and the boot id
     web         listening sockets and the browser; see also `unix_sockets` and `relay`
     networks    the networks of this machine's interfaces
-    drives      the file system type of a path
+    drives      the file system type of a path; see also `conflict_copies`
 
 `job_objects` serves `process_trees` on Windows. `workspace_tools` has the API agent's tools.
 `document_parser` converts a PDF file or a spreadsheet to text, in a sandbox.

@@ -28,7 +28,6 @@ MAX_CPU_S = 60  # It ends a parser whose supervisor has died.
 # The exit codes.
 ENCRYPTED = 10
 BROKEN = 11
-UNKNOWN_FORMAT = 12
 NO_TEXT = 13
 NO_MEMORY = 14
 NO_LIBRARY = 15
@@ -38,15 +37,15 @@ _DATA_ERRORS = (
     *(ArithmeticError, AssertionError, AttributeError, LookupError),
     *(MemoryError, RuntimeError, TypeError, ValueError),
 )
-_WORKBOOK_SIGNATURES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
+WORKBOOK_SIGNATURES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _MAX_SEARCHED_BYTES = 20 << 20
 _FORMULA_WITHOUT_RESULT = rb'<c (?![^<>]*t="str")[^<>]*><f[^<>]*>[^<]*</f>(<v ?/>|<v></v>)?</c>'
 
 
-def _is_pdf(content: bytes) -> bool:
+def is_pdf(content: bytes | bytearray) -> bool:
     """Return whether some bytes are a PDF file, which may start with junk."""
-    return b"%PDF-" in content[:1024] and not content.startswith(_WORKBOOK_SIGNATURES)
+    return b"%PDF-" in content[:1024] and not content.startswith(WORKBOOK_SIGNATURES)
 
 
 def _convert_pdf(content: bytes) -> Iterator[str]:
@@ -177,9 +176,7 @@ def main() -> None:
     output.flush()
     try:
         content = sys.stdin.buffer.read()
-        if not (_is_pdf(content) or content.startswith(_WORKBOOK_SIGNATURES)):
-            sys.exit(UNKNOWN_FORMAT)
-        for line in _convert_pdf(content) if _is_pdf(content) else _convert_workbook(content):
+        for line in _convert_pdf(content) if is_pdf(content) else _convert_workbook(content):
             output.write(f"{_CONTROL_CHARACTERS.sub(' ', line)}\n".encode(errors="replace"))
             output.flush()
     except MemoryError:

@@ -8,7 +8,6 @@ text from users, their programs and other servers goes through `decode_bytes`.
 from __future__ import annotations
 
 import codecs
-import io
 import re
 import sys
 from itertools import islice
@@ -119,7 +118,8 @@ def _find_declared_encoding(data: bytes, charset: str) -> str:
 
     if not charset and (match := re.search(_DECLARATION, data[:_MAX_DECLARATION_OFFSET_BYTES])):
         charset = match[1].decode()
-    encoding = webencodings.lookup(charset.strip("\"' ")) if charset.isascii() else None
+    label = charset.strip("\"' ") if charset.isascii() else ""
+    encoding = webencodings.lookup(label) or webencodings.lookup(label.replace("-", ""))  # latin-1
     if encoding is None or encoding.name in ("replacement", "x-user-defined"):
         return ""
     return str(encoding.codec_info.name)
@@ -141,40 +141,6 @@ def _guess_encoding(data: bytes, *, is_whole: bool) -> str:
     )
     best = max(results, key=lambda item: item["confidence"] * _WEIGHTS.get(item["encoding"], 1))
     return best["encoding"] or ""
-
-
-def decode_text(data: bytes, errors: str = "strict") -> str:
-    """Decode a user's text as UTF-8, or as UTF-16 if its byte order mark says so.
-
-    Windows PowerShell 5 writes UTF-16 by default. The byte order mark is dropped.
-
-    Args:
-        data: The content of a file or pipe.
-        errors: The error handler, as for `bytes.decode`.
-
-    Raises:
-        UnicodeDecodeError: The data is not valid in that encoding.
-    """
-    return data.decode(_detect_encoding(data), errors)
-
-
-def open_text(path: str, newline: str | None = None) -> io.TextIOWrapper:
-    """Open a user's text file for reading, in the encoding that `decode_text` would choose.
-
-    Args:
-        path: The file.
-        newline: The translation of line endings, as for `open`.
-    """
-    file = open(path, "rb")  # noqa: SIM115 - the wrapper closes it
-    try:
-        return io.TextIOWrapper(file, _detect_encoding(file.peek(2)), newline=newline)
-    except OSError:
-        file.close()
-        raise
-
-
-def _detect_encoding(start: bytes) -> str:
-    return "utf-16" if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
 
 
 def decode_losslessly(data: bytes) -> str:

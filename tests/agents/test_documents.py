@@ -14,6 +14,7 @@ import pytest
 from peer import Turn
 from peer.agents import documents
 from peer.agents.connections.secrets import save_secret
+from peer.agents.runner import launcher
 from peer.engines.sandbox import launch
 from peer.platform import document_parser as parser
 from peer.platform.programs import find_program
@@ -59,16 +60,28 @@ def test_cells_keep_their_rows_and_columns_and_a_missing_result_is_marked() -> N
         (encrypt(build_pdf("1042"), "secret"), parser.ENCRYPTED),
         (build_pdf("1042").replace(b"[4 0 R]", b"[2 0 R]"), parser.BROKEN),
         (build_xlsx({"A1": 1})[:-30], parser.CLOSED_WORKBOOK),
-        (b"1042", parser.UNKNOWN_FORMAT),
         (build_xlsx({"A1": 1, "XFD1048576": 1}), parser.BROKEN),
     ],
-    ids=["scan", "password", "loop", "cut", "text", "huge"],
+    ids=["scan", "password", "loop", "cut", "huge"],
 )
 def test_file_that_yields_no_text_is_an_error_with_its_reason(content: bytes, code: int) -> None:
     """FILES-4, FILES-5."""
     with pytest.raises(SomaError) as caught:
         extract(content)
     assert documents._FAILURES[code][0] in str(caught.value)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_text_is_read_in_any_encoding_and_a_guess_has_a_remark(encoding: str) -> None:
+    """FILES-6."""
+    lines = extract("Name;Amount\r\nMüller;40 €\r\n".encode(encoding))
+    assert lines[:2] == ["Name;Amount", "Müller;40 €"]
+    assert ["guessed as cp1252" in line for line in lines[2:]] == [True] * (encoding == "cp1252")
+
+
+def test_other_binary_file_is_an_error() -> None:
+    with pytest.raises(SomaError, match="neither text"):
+        extract(b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR")
 
 
 def test_text_beyond_a_limit_is_omitted_with_a_remark(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,7 +120,7 @@ def test_hijacked_parser_reaches_no_file_variable_or_port(
             f" socket.socket().connect_ex({server.getsockname()}) == 0)"
         )
         monkeypatch.setattr(parser, "__file__", str(tmp_path / "parser.py"))
-        assert extract(b"", needs_sandbox=True) == ["False False False"]
+        assert extract(b"%PDF-", needs_sandbox=True) == ["False False False"]
 
 
 def test_without_a_sandbox_only_an_unconfined_agent_reads_and_gets_a_notice(monkeypatch) -> None:
@@ -156,3 +169,23 @@ def test_command_prints_the_rows_with_their_tabs(tmp_path: Path, monkeypatch) ->
     (laptop.base / "ledger.xlsx").write_bytes(build_xlsx({"B1": 95}))
     assert "\n1\t\t95\n" in laptop("agent", "read", "ledger.xlsx").stdout
     laptop("agent", "read", "missing.pdf", code=2)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_message_from_a_file_and_reply_of_a_command_arrive_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str
+) -> None:
+    """FILES-6."""
+    start_turn = launcher.start_turn
+    laptop = create_laptop(tmp_path, monkeypatch)
+    monkeypatch.setattr(launcher, "start_turn", start_turn)
+    (directory := laptop.base / "clerk").mkdir()
+    (directory / "a.txt").write_bytes("Müller\r\n40 €\r\n".encode(encoding))
+    laptop("agent", "add", "clerk", str(directory), "--run", "cat >seen; cat a.txt", "--yes")
+    sent = laptop(
+        "send", "clerk", "--file", str(directory / "a.txt"), "--wait", "answer", "--timeout", "40"
+    )
+    assert "Müller" in (directory / "seen").read_text()
+    assert "Müller" in sent.stdout
+    assert "40 €" in sent.stdout
+    assert ("guessed" in sent.stdout) == ("guessed" in sent.stderr) == (encoding == "cp1252")

@@ -234,12 +234,12 @@ def test_engine_cannot_attach_a_login_in_its_directory(
     assert isinstance(call_in_turn(make_team, attach, engines=("claude",)), UsageError)
 
 
-@pytest.mark.parametrize("engines", [(), ("claude",)])
+@pytest.mark.parametrize(("engines", "encoding"), [((), "utf-16"), (("claude",), "utf-8")])
 def test_file_with_a_secret_is_refused(
-    make_team: MakeTeam, tmp_path: Path, engines: tuple[str, ...]
+    make_team: MakeTeam, tmp_path: Path, engines: tuple[str, ...], encoding: str
 ) -> None:
     def attach(turn: Turn) -> str:
-        (tmp_path / "clerk/notes.txt").write_text(f"token {TOKEN}")
+        (tmp_path / "clerk/notes.txt").write_text(f"token {TOKEN}", encoding)
         return turn.send("other", "Look.", attachments=["notes.txt"])
 
     assert isinstance(call_in_turn(make_team, attach, engines=engines), SecretError)

@@ -18,9 +18,7 @@ from peer.interfaces.cli.signing import MAX_PASSPHRASE_BYTES, read_passphrase
 from peer.platform.encoding import (
     decode_bytes,
     decode_losslessly,
-    decode_text,
     encode_losslessly,
-    open_text,
 )
 from soma_protocol.errors import UsageError
 
@@ -32,9 +30,7 @@ PEER = (sys.executable, "-m", "peer")
 def test_byte_order_mark_selects_the_encoding(tmp_path: Path, encoding: str) -> None:
     path = tmp_path / "text"
     path.write_bytes(f"\ufeff{TEXT}\r\n".encode(encoding))
-    assert decode_text(path.read_bytes()) == f"{TEXT}\r\n"
-    with open_text(str(path)) as file:
-        assert file.read() == f"{TEXT}\n"
+    assert decode_bytes(path.read_bytes()).text == f"{TEXT}\r\n"
     assert read_passphrase(str(path)) == TEXT.encode()
 
 

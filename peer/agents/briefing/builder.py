@@ -53,6 +53,7 @@ from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, format_timestamp, one_line, truncate
+from peer.platform.encoding import decode_bytes
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import canonical
@@ -400,7 +401,7 @@ def _quote_inputs(peer: LocalPeer, journal_id: int) -> list[QuotedMessage]:
             quotes += [_quote_message(peer, each, _THREAD_CHARS) for each in trusted]
         elif cause.text:
             run = peer.home[RoutineStore].find_run(cause.subject)
-            data = (run.data or b"").decode(errors="replace") if run else ""
+            data = decode_bytes(run.data or b"").text if run else ""
             if run and (mail := describe_mail(peer, run)):
                 data = f"(for mail {mail.id})"  # The history of its thread has the text.
             text = one_line(f"{cause.text} {data}", _THREAD_CHARS)

@@ -7,8 +7,7 @@ oauth        The current access token of a login, which it refreshes.
 login        The owner's login in a browser.
 fields       The decoded values of a call, and the owner's corrections of them.
 paths        The one form of a call that permission, the journal and the server all see.
-charsets     The codec for a declared charset.
-bodies       The bytes of HTTP bodies: compression, charsets and forms.
+bodies       The bytes of HTTP bodies: compression, types and forms.
 http         The transport of an HTTP API.
 mcp_client   The transport of an MCP server.
 kept_servers The local MCP servers that are running, and the rules for keeping their state.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import mimetypes
 import re
 import zlib
@@ -12,21 +11,11 @@ from email.message import Message
 from hashlib import sha256
 from urllib.parse import parse_qsl, unquote
 
-from peer.agents.connections.charsets import find_codec
 from peer.agents.connections.transport import MAX_FILE_BYTES, ReplyFile
 
 TOO_LARGE = f"it exceeds {MAX_FILE_BYTES >> 20} MiB"
 _BINARY = "application/octet-stream"
 _TEXT_TYPE = r"text/.*|.*[/+.-](\w*json\w*|xml|yaml|javascript|x-www-form-urlencoded)"
-_BYTE_ORDER_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
-_DECLARED_CHARSET = rb"""(?i)<(?:\?xml[^>]*encoding|meta[^>]*charset)=["']?([\w-]+)"""
-_DECLARATION_BYTES = 1_024
 _MAX_CODINGS = 2
 _MAX_GZIP_MEMBERS = 100
 
@@ -70,29 +59,6 @@ def is_text_type(headers: Message) -> bool:
     media_type = headers.get_content_type()  # This is text/plain by default.
     is_api_type = media_type.startswith("application/vnd.") and headers.get_content_charset()
     return bool(is_api_type or re.fullmatch(_TEXT_TYPE, media_type))
-
-
-def decode_text(body: bytes, headers: Message) -> tuple[str, bool]:
-    """Return a body as text, or "" if it is binary, and whether every byte could be decoded."""
-    if body.startswith(b"%PDF-"):  # Servers give it their default type, and any byte fits Latin-1.
-        return "", False
-    charset = next((name for mark, name in _BYTE_ORDER_MARKS.items() if body.startswith(mark)), "")
-    charset = charset or headers.get_content_charset("")
-    is_markup = headers.get_content_type().endswith(("xml", "html"))
-    if is_markup and (match := re.search(_DECLARED_CHARSET, body[:_DECLARATION_BYTES])):
-        # A declaration that can be read as ASCII is not in UTF-16, even if it says so.
-        charset = charset or re.sub("(?i)utf-?(16|32).*", "", match[1].decode())
-    charset = find_codec(charset)
-    for encoding, errors in [(charset, "strict"), ("utf-8", "strict"), (charset, "replace")]:
-        with suppress(LookupError, ValueError):
-            text = body.decode(encoding or "utf-8", errors)
-            break
-    else:
-        text = body.decode(errors=errors)
-    is_exact = errors == "strict"
-    if "\0" in text or (not is_exact and text.count("\ufffd") > 1 + len(text) // 10):
-        return "", False
-    return text.removeprefix("\ufeff"), is_exact
 
 
 def name_file(path: str, headers: Message) -> str:

@@ -23,7 +23,6 @@ from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 from peer.agents.connections.bodies import (
     TOO_LARGE,
     build_form,
-    decode_text,
     decompress,
     guess_media_type,
     is_text_type,
@@ -54,6 +53,7 @@ from peer.agents.definition.config import Connection
 from peer.home import version
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import MASK
+from peer.platform.encoding import decode_bytes
 from soma_protocol.errors import UsageError
 
 TIMEOUT_S = 60.0  # For a whole call, including its redirects.
@@ -241,8 +241,14 @@ class HttpTransport:
         """Return a reply with its body as text, as a file, or as both if the text may not do."""
         body, headers = response.body, response.headers
         text, is_exact = "", False
-        if is_text_type(headers) or reply.is_error:
-            text, is_exact = decode_text(body, headers)
+        # Servers give a PDF file their default type, and any byte fits Latin-1.
+        if (is_text_type(headers) or reply.is_error) and not body.startswith(b"%PDF-"):
+            charset = headers.get_content_charset("")
+            decoded = decode_bytes(body, charset, is_cut=bool(response.omission))
+            if not decoded.is_binary:
+                text, is_exact = decoded.text, not decoded.remark
+                notices = (f"In this reply, {decoded.remark}.",) if decoded.remark else ()
+                reply = reply._replace(notices=notices)
         raw = body.decode(errors="replace") if text else ""
         # A wrong charset would turn a secret into characters that masking does not recognise.
         if raw != text and self._count_secrets(raw) > self._count_secrets(text):

@@ -14,6 +14,7 @@ from contextlib import suppress
 
 from peer.agents.definition.config import load_agent_config
 from peer.home.storage import Home, state_keys
+from peer.platform.encoding import DecodedText, decode_bytes
 from peer.platform.untrusted_files import open_untrusted_file, overwrite_untrusted_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import NamedTuple
@@ -75,13 +76,21 @@ def read_beginning(directory: str, name: str, max_bytes: int) -> str:
 
     No link is followed.
     """
+    return _decode_beginning(directory, name, max_bytes).text
+
+
+def _decode_beginning(directory: str, name: str, max_bytes: int) -> DecodedText:
     try:
         with open_untrusted_file(directory, name) as file:
-            data = file.read(max_bytes + 1)
+            data = file.read(read_bytes := 4 * max_bytes + 8)  # This is enough in any encoding.
     except OSError, UsageError:
-        return ""
-    text = data[:max_bytes].decode(errors="replace").strip()
-    return text if len(data) <= max_bytes else f"{text}\n[{name} continues; read the file for more]"
+        return DecodedText("")
+    decoded = decode_bytes(data, is_cut=len(data) == read_bytes)
+    data = decoded.text.encode()
+    text = data[:max_bytes].decode(errors="ignore").strip()
+    if len(data) > max_bytes:
+        text += f"\n[{name} continues; read the file for more]"
+    return decoded._replace(text=text)
 
 
 def read_answer_file(directory: str, name: str) -> str:
@@ -94,10 +103,9 @@ def read_answer_file(directory: str, name: str) -> str:
         data = file.read(MAX_ANSWER_FILE_BYTES + 1)
     if len(data) > MAX_ANSWER_FILE_BYTES:
         raise UsageError(f"{name} exceeds {MAX_ANSWER_FILE_BYTES:,} bytes", "shorten or split it")
-    with suppress(UnicodeDecodeError):
-        if b"\0" not in data:
-            return data.decode("utf-8-sig")
-    raise UsageError(f"{name} is not text", "save it as plain text in UTF-8")
+    if (decoded := decode_bytes(data)).is_binary:
+        raise UsageError(f"{name} is not text", "save it as plain text in UTF-8")
+    return decoded.annotate()
 
 
 def read_checklist(directory: str) -> str:
@@ -106,9 +114,9 @@ def read_checklist(directory: str) -> str:
         status = os.lstat(os.path.join(directory, CHECKLIST_FILE))
         if stat.S_ISLNK(status.st_mode) or (stat.S_ISREG(status.st_mode) and status.st_nlink > 1):
             return f"[{CHECKLIST_FILE} is a link, which is not followed; ask your owner for a file]"
-    text = read_beginning(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
-    text = re.sub(r"(?s)<!--.*?-->", "", text).strip()
-    return text if re.search(r"(?m)^\s*[^#\s]", text) else ""
+    decoded = _decode_beginning(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
+    text = re.sub(r"(?s)<!--.*?-->", "", re.sub(r"\r\n?", "\n", decoded.text)).strip()
+    return decoded._replace(text=text).annotate() if re.search(r"(?m)^\s*[^#\s]", text) else ""
 
 
 def read_definition(directory: str) -> bytes:

@@ -61,7 +61,7 @@ def read_servers(request: AgentRequest, config: AgentConfig) -> list[ImportedSer
     Raises:
         UsageError: The file is invalid.
     """
-    text = read_beginning(request.directory, MCP_FILE, _MAX_FILE_BYTES).removeprefix("\ufeff")
+    text = read_beginning(request.directory, MCP_FILE, _MAX_FILE_BYTES)
     try:
         entries = json.loads(text or "{}").get("mcpServers", {}).items()
     except (ValueError, AttributeError, RecursionError) as error:

@@ -21,6 +21,8 @@ from peer.agents.turns.store import TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.platform.conflict_copies import is_conflict_copy
+from peer.platform.encoding import decode_bytes
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.platform.untrusted_trees import open_parent
 from peer.trust.policy import Action, build_classifier
@@ -135,10 +137,12 @@ def _scan_directory(directory: str) -> tuple[dict[str, int], int]:
                 if (entry_count := entry_count + 1) > MAX_SCANNED_ENTRIES:
                     omitted += 1
                     break
+                if name[0] == "." or is_conflict_copy(name):
+                    continue
                 if entry.is_dir(follow_symlinks=False):
-                    if name[0] != "." and name not in _SKIPPED_FOLDERS:
+                    if name not in _SKIPPED_FOLDERS:
                         folders.append(f"{folder}{name}/")
-                elif name.endswith(_SUFFIXES) and name[0] != ".":
+                elif name.endswith(_SUFFIXES):
                     status = entry.stat(follow_symlinks=False)
                     size, path = status.st_size, folder + name
                     fits = size <= MAX_FILE_BYTES and total_bytes + size <= MAX_TOTAL_FILE_BYTES
@@ -166,6 +170,6 @@ def _read_file(agent: LocalPeer, directory: str, path: str) -> tuple[str, int]:
     with suppress(OSError, UsageError), open_untrusted_file(directory, path) as file:
         # A simulated agent's clock is not that of the file system.
         changed_ms = os.fstat(file.fileno()).st_mtime_ns // 1_000_000 if agent.folder else now_ms
-        text = file.read(MAX_FILE_BYTES).decode("utf-8-sig", errors="replace")
+        text = decode_bytes(file.read(MAX_FILE_BYTES)).annotate()
         return text, max(min(changed_ms, now_ms), 0)
     return "", now_ms

@@ -19,6 +19,7 @@ from peer.home.processes.subprocesses import kill_process_tree, wait_for_exit
 from peer.home.secrets import mask_secrets
 from peer.home.storage.paths import make_private_folder, open_private
 from peer.home.text import one_line
+from peer.platform.encoding import decode_bytes
 from peer.platform.process_trees import start_process_tree
 from peer.platform.shell import build_shell_command
 from soma_protocol import HOUR_MS
@@ -118,7 +119,7 @@ def _record_failure(peer: LocalPeer, routine: StoredRoutine, error: str, output:
         return
     notice = f"The condition of {peer.name}'s routine {routine.name} fails: {error}"
     if output.strip():
-        start = mask_secrets(output[:_MAX_ERROR_BYTES].decode(errors="replace"), peer)
+        start = mask_secrets(decode_bytes(output).text[:_MAX_ERROR_BYTES], peer)
         notice += f"\nNo turn gets its output, which begins: {one_line(start, _MAX_QUOTE_CHARS)}"
     notice += "\nIt is tried again on its schedule. `peer status` shows whether it still fails."
     peer.home[RoutineStore].update(routine.name, notice=notice, is_failure_reported=True)

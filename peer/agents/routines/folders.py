@@ -8,6 +8,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
+from peer.platform.conflict_copies import CONFLICT_PROBLEM, is_conflict_copy
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
@@ -115,7 +116,9 @@ def _walk(root: str, statuses: dict[str, os.stat_result], skipped: dict[str, str
             return f"has more than {MAX_ENTRIES} entries"
         try:
             status = os.lstat(os.path.join(root, path))
-            if stat.S_ISDIR(status.st_mode):
+            if is_conflict_copy(os.path.basename(path)):
+                skipped[path] = CONFLICT_PROBLEM
+            elif stat.S_ISDIR(status.st_mode):
                 paths.extend(_list_paths(root, path))
             elif not stat.S_ISREG(status.st_mode):
                 skipped[path] = "is a link or not a regular file"

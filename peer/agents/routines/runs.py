@@ -18,6 +18,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import write_private
+from peer.platform.encoding import decode_bytes
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -223,7 +224,7 @@ def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str) -> tuple[str, li
         OSError: The files cannot be copied.
     """
     data = run.data or b""
-    text = data.decode(errors="replace")
+    text = data.decode(errors="replace")  # Only this program writes the data of files and mails.
     folder = os.path.join(peer.folder or "", run.folder)
     if run.folder and not os.path.isdir(folder):
         advice = " The tool `read` gets them again." if run.trigger == "mail" else ""
@@ -231,12 +232,15 @@ def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str) -> tuple[str, li
     if run.folder:
         walk = os.walk(shutil.copytree(folder, os.path.join(inputs, run.routine)))
         return text, sorted(os.path.join(path, name) for path, _, names in walk for name in names)
-    is_text = "\0" not in text and text.encode() == data
-    if is_text and len(data) <= MAX_TEXT_BYTES:
-        return text, []
+    decoded = decode_bytes(data)
+    content = decoded.text.encode()
+    if not (decoded.is_binary or decoded.remark) and len(content) <= MAX_TEXT_BYTES:
+        return decoded.text, []
     path = os.path.join(inputs, _DATA_FILE)
     write_private(path, data)
-    if not is_text:
-        return "[The data is not UTF-8 text. It is in the attached file.]", [path]
-    start = data[:MAX_TEXT_BYTES].decode(errors="ignore")
-    return f"{start}\n[This is only the start. The attached file has all of it.]", [path]
+    if decoded.is_binary:
+        return "[The data is not text. It is in the attached file.]", [path]
+    text = decoded._replace(text=content[:MAX_TEXT_BYTES].decode(errors="ignore")).annotate()
+    if len(content) > MAX_TEXT_BYTES:
+        text += "\n[This is only the start. The attached file has all of it.]"
+    return text, [path]

@@ -11,11 +11,12 @@ from peer.agents.turns.store import TurnResult
 from peer.home.agent_programs import list_named_programs
 from peer.home.processes.child_process import TaskProcess
 from peer.home.version import PEER_COMMAND
+from peer.platform.encoding import decode_bytes
 from peer.platform.shell import build_shell_command
 from soma_protocol.errors import HumanNeededError
 
 EXIT_UNAVAILABLE = 75  # EX_TEMPFAIL in sysexits.h.
-MAX_OUTPUT_CHARS = 1_000_000
+MAX_OUTPUT_BYTES = 4_000_000
 
 
 def run_command(turn: RunningTurn) -> TurnResult:
@@ -32,17 +33,12 @@ def run_command(turn: RunningTurn) -> TurnResult:
     # The command must find `peer`, even if the user runs that by its path.
     search_path = os.pathsep.join([os.environ.get("PATH", ""), sysconfig.get_path("scripts")])
     environment = {**os.environ, **turn.variables, "PATH": search_path}
-    output: list[str] = []
-    output_chars = 0
+    output = bytearray()
     last_error = deque[str](maxlen=1)
 
     def add_output(line: str) -> None:
-        nonlocal output_chars
         turn.write_log(line)
         turn.steps.add("output", line)
-        if output_chars < MAX_OUTPUT_CHARS:
-            output.append(line)
-            output_chars += len(line) + 1
 
     def add_error(line: str) -> None:
         turn.write_log(line)
@@ -62,6 +58,7 @@ def run_command(turn: RunningTurn) -> TurnResult:
         on_stderr=add_error,
         peer_folder=turn.peer.folder,
     )
+    process.on_stdout = lambda chunk: output.extend(chunk[: MAX_OUTPUT_BYTES - len(output)])
     try:
         process.write(briefing, last=True)
         interruption = turn.follow_output(process, add_output)
@@ -69,7 +66,8 @@ def run_command(turn: RunningTurn) -> TurnResult:
         exit_code = process.stop()
     if interruption is not None:
         return interruption
-    text = "\n".join(output)
+    decoded = decode_bytes(bytes(output), is_cut=len(output) == MAX_OUTPUT_BYTES)
+    text = decoded.annotate().replace("\r\n", "\n").removesuffix("\n")
     is_waiting = turn.gateway is not None and turn.gateway.attempt.has_pending_call
     if exit_code == 0 or (is_waiting and exit_code == HumanNeededError.exit_code):
         return TurnResult(text=text, is_suspended=exit_code != 0)

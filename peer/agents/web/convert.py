@@ -1,4 +1,4 @@
-"""Convert a page to text: `python -m peer.agents.web.convert TYPE CHARSET URL MAX_BYTES`.
+"""Convert a page to text: `python -m peer.agents.web.convert TYPE CHARSET URL IS_CUT MAX_BYTES`.
 
 It reads the page from stdin, and writes UTF-8. A hostile page can keep a parser busy for minutes,
 which is why this is a process of its own. A turn also never has to load the parser.
@@ -12,8 +12,9 @@ from contextlib import suppress
 from urllib.parse import urljoin
 
 from bs4 import BeautifulSoup
-from bs4.dammit import EncodingDetector
 from markdownify import MarkdownConverter
+
+from peer.platform.encoding import decode_bytes
 
 _HTML_TYPES = ("text/html", "application/xhtml+xml")
 _UNSEEN_ELEMENTS = "script, style, template, svg, iframe, [hidden]"
@@ -22,7 +23,9 @@ _MAX_LINK_CHARS = 2_000
 _MAX_DEPTH = 5_000  # Of calls. The parser nests the elements whose end tags a page leaves out.
 
 
-def convert_page(content: bytes, media_type: str, charset: str, url: str) -> str:
+def convert_page(
+    content: bytes, media_type: str, charset: str, url: str, *, is_cut: bool = False
+) -> str:
     """Return Markdown for an HTML page, and the decoded text of any other.
 
     Args:
@@ -30,11 +33,15 @@ def convert_page(content: bytes, media_type: str, charset: str, url: str) -> str
         media_type: Its type, such as `text/html`.
         charset: The encoding that the server has named, or "".
         url: The page's address, at which relative links start.
+        is_cut: Whether the body is only the page's beginning.
     """
-    is_html = media_type in _HTML_TYPES
-    text = _decode(content, charset, is_html=is_html)
-    if not is_html:
-        return text
+    decoded = decode_bytes(content, charset, is_cut=is_cut)
+    if media_type in _HTML_TYPES:
+        decoded = decoded._replace(text=_convert_html(decoded.text, url))
+    return decoded.annotate()
+
+
+def _convert_html(text: str, url: str) -> str:
     page = BeautifulSoup(text, "html.parser")
     for element in page.select(_UNSEEN_ELEMENTS):
         element.extract()
@@ -56,15 +63,6 @@ def convert_page(content: bytes, media_type: str, charset: str, url: str) -> str
     return re.sub(r"\n{3,}", "\n\n", text).strip()
 
 
-def _decode(content: bytes, charset: str, *, is_html: bool) -> str:
-    if not charset:
-        charset = EncodingDetector.find_declared_encoding(content, is_html) or "utf-8-sig"
-    try:
-        return content.decode(charset, "replace")
-    except LookupError, ValueError:
-        return content.decode(errors="replace")
-
-
 def _resolve_link(base: str, link: str) -> str:
     """Return the absolute form of a link, or "" if it leads to no other page or address."""
     with suppress(ValueError):
@@ -77,5 +75,5 @@ def _resolve_link(base: str, link: str) -> str:
 
 if __name__ == "__main__":
     sys.setrecursionlimit(_MAX_DEPTH)
-    converted = convert_page(sys.stdin.buffer.read(), *sys.argv[1:4])
-    sys.stdout.buffer.write(converted.encode(errors="replace")[: int(sys.argv[4])])
+    converted = convert_page(sys.stdin.buffer.read(), *sys.argv[1:4], is_cut=bool(sys.argv[4]))
+    sys.stdout.buffer.write(converted.encode(errors="replace")[: int(sys.argv[5])])

@@ -82,7 +82,7 @@ def fetch_page(url: str, *, needs_sandbox: bool = True) -> str:
                 f"the PDF file is larger than {MAX_PAGE_BYTES >> 20} MiB", "try another page"
             )
         return extract_text([download.content], needs_sandbox=needs_sandbox)
-    arguments = [download.media_type, download.charset, download.url]
+    arguments = [download.media_type, download.charset, download.url, "cut" * download.is_cut]
     try:
         process = subprocess.run(
             [*python_command("peer.agents.web.convert"), *arguments, str(MAX_TEXT_BYTES + 1)],

@@ -23,6 +23,8 @@ from peer.agents.definition.directory import (
 )
 from peer.home.schedule import NEVER
 from peer.home.text import Row, one_line
+from peer.platform.conflict_copies import CONFLICT_PROBLEM, CONFLICT_REMEDY, is_conflict_copy
+from peer.platform.encoding import decode_bytes
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
@@ -51,9 +53,12 @@ def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omis
         from peer.agents.workspace.reader import Workspace
 
         workspace = Workspace(config.directory)
-        omissions += workspace.omissions
-        if with_minor:  # These can be slow to find.
-            omissions += workspace.list_unloaded_files(config.answer_files)
+        # The minor ones can be slow to find. Their search adds to the others.
+        unloaded = [*workspace.list_unloaded_files(config.answer_files)] if with_minor else []
+        omissions += [*workspace.omissions, *unloaded]
+    for entry in list_entries(config.directory):
+        if entry.name.isprintable() and is_conflict_copy(entry.name):
+            omissions.append(Omission(entry.name, CONFLICT_PROBLEM, CONFLICT_REMEDY))
     omissions += _check_checklist(config)
     omissions += _check_answer_files(config)
     # A command may be the framework itself, which then uses its own files.
@@ -62,7 +67,7 @@ def list_omissions(config: AgentConfig, *, with_minor: bool = True) -> list[Omis
     )
     omissions += _list_framework_files(config.directory) if config.engines else ()
     kept = [omission for omission in omissions if with_minor or not omission.is_minor]
-    return sorted(kept, key=lambda omission: omission.is_minor)
+    return sorted(dict.fromkeys(kept), key=lambda omission: omission.is_minor)
 
 
 def _check_answer_files(config: AgentConfig) -> Iterator[Omission]:
@@ -78,11 +83,14 @@ def _check_checklist(config: AgentConfig) -> Iterator[Omission]:
         return
     try:
         with open_untrusted_file(config.directory, CHECKLIST_FILE) as file:
-            size_bytes = os.fstat(file.fileno()).st_size
-    except UsageError:
+            data = file.read(read_bytes := 4 * MAX_CHECKLIST_BYTES + 8)
+    except OSError, UsageError:
         yield Omission(CHECKLIST_FILE, "is a link or unreadable", "put a readable copy there")
         return
-    if size_bytes > MAX_CHECKLIST_BYTES:
+    decoded = decode_bytes(data, is_cut=len(data) == read_bytes)
+    if decoded.remark:
+        yield Omission(CHECKLIST_FILE, f"may be misread: {decoded.remark}", "save it as UTF-8")
+    if len(decoded.text.encode()) > MAX_CHECKLIST_BYTES:
         problem = f"is cut after {MAX_CHECKLIST_BYTES:,} bytes"
         yield Omission(CHECKLIST_FILE, problem, "shorten it, or turn parts into routines")
     if config.every == NEVER and read_checklist(config.directory):
@@ -138,7 +146,7 @@ def _read_jobs(root: str) -> list[Row] | None:
         return []
     try:
         text = read_beginning(root, _JOBS_FILE, _MAX_JOBS_BYTES)
-        document = json.loads(text.removeprefix("\ufeff"))
+        document = json.loads(text)
     except ValueError, RecursionError:
         return None
     jobs = document.get("jobs") if isinstance(document, dict) else document

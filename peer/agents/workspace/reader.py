@@ -37,6 +37,8 @@ from peer.engines.references import (
 from peer.engines.skill_format import MAX_SKILL_BYTES, SkillError, parse_skill
 from peer.home.text import one_line
 from peer.home.untrusted import quote_request, quote_untrusted
+from peer.platform.conflict_copies import CONFLICT_PROBLEM, CONFLICT_REMEDY, is_conflict_copy
+from peer.platform.encoding import decode_bytes, decode_ending
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
@@ -52,7 +54,7 @@ _MAX_DESCRIPTION_CHARS = 300
 _MAX_FOLDERS = 3_000  # Of one search.
 _MAX_NAMED_FILES = 100
 _SKIPPED_FOLDERS = (".git", ".venv", "node_modules")
-_SPLIT_BYTES = 3  # A cut can leave this much of a character.
+_WIDEST_CHAR_BYTES = 4  # In any encoding. The budgets count bytes of UTF-8.
 _DAILY_NOTES = 2
 _DAILY_NOTE = re.compile(r"/(\d{4}-\d\d-\d\d)([^/]*)$")
 
@@ -74,7 +76,8 @@ def _compute_share(texts: Iterable[bytes], budget_bytes: int) -> int:
 
 
 def _decode(data: bytes) -> str:
-    return data.decode("utf-8-sig", errors="ignore").strip()
+    """Return the text in a piece of UTF-8, without the characters that a cut has split."""
+    return data.decode(errors="ignore").strip()
 
 
 def _format_path(path: str) -> str:
@@ -105,6 +108,8 @@ class Workspace:
         self._other_notes: list[str] = []
         self._cut_notes: dict[str, int] = {}  # The size in bytes that would fit.
         self._skill_files: list[str] = []
+        self._remarks: dict[str, str] = {}  # About the encoding, by path.
+        self._converted: set[str] = set()  # The files that are not in UTF-8.
         remaining_bytes = MAX_WORKSPACE_BYTES - _INDEX_BYTES
         remaining_bytes -= self._load_instructions(MAX_INSTRUCTION_BYTES)
         remaining_bytes -= self._load_skills(remaining_bytes - MIN_NOTES_BYTES)
@@ -113,13 +118,15 @@ class Workspace:
     def format_instructions(self) -> Iterator[str]:
         """Yield the sections with the instructions and the skills, which only the owner changes."""
         for path, text in self.instructions.items():
-            yield "# Instructions from your owner\n" + quote_request(
-                f"{_format_path(path)}:\n{text}"
-            )
+            yield "# Instructions from your owner\n" + quote_request(self._format_file(path, text))
         if self.skills:
             lines = (f"{_format_path(path)}: {text}" for path, text in self.skills.items())
             listing = quote_request("\n".join(lines))
             yield f"# Your skills; read a skill's file before you use it\n{listing}"
+
+    def _format_file(self, path: str, text: str) -> str:
+        remark = f" ({self._remarks[path]})" if path in self._remarks else ""
+        return f"{_format_path(path)}{remark}:\n{text}"
 
     def format_public_instructions(self) -> Iterator[str]:
         """Yield the instructions for answers to linked clusters: no goals, skills or imports.
@@ -134,7 +141,7 @@ class Workspace:
     def format_notes(self) -> Iterator[str]:
         """Yield the sections with the agent's notes, and with the names of its other Markdown."""
         for path, text in self.notes.items():
-            section = "# Your notes\n" + quote_untrusted(f"{_format_path(path)}:\n{text}")
+            section = "# Your notes\n" + quote_untrusted(self._format_file(path, text))
             if path in self._cut_notes:
                 section += (
                     "\nThis is only the end of that file, which is too long. In this turn, read all"
@@ -183,8 +190,9 @@ class Workspace:
     def _list_other_documents(self) -> Iterator[str]:
         loaded = {*map(self.resolve, self.instructions), *self.sources, *NOTE_FILES, CHECKLIST_FILE}
         for entry in list_entries(self._directory):
-            if entry.name.lower().endswith(".md") and entry.name not in loaded:
-                yield entry.name
+            name = entry.name
+            if name.lower().endswith(".md") and name not in loaded and not is_conflict_copy(name):
+                yield name
 
     def _omit(self, path: str, problem: str, remedy: str, *, is_minor: bool = False) -> None:
         omission = Omission(_format_path(path), problem, remedy, is_minor)
@@ -230,7 +238,9 @@ class Workspace:
             # Hermes retires a skill by moving it into a hidden folder.
             if entry.name in _SKIPPED_FOLDERS or (follows_links and entry.name.startswith(".")):
                 continue
-            if entry.is_dir(follow_symlinks=False):
+            if is_conflict_copy(entry.name):
+                self._omit(path, CONFLICT_PROBLEM, CONFLICT_REMEDY)
+            elif entry.is_dir(follow_symlinks=False):
                 folders.append(path)
             elif not (follows_links and entry.is_symlink()) or entry.name.endswith(".md"):
                 yield path
@@ -244,7 +254,7 @@ class Workspace:
         return os.path.lexists(os.path.join(self._directory, path))
 
     def _read(self, path: str, max_bytes: int, *, is_note: bool = False) -> bytes:
-        """Return one byte more than `max_bytes` at most: a note's end, or another file's start."""
+        """Return up to `max_bytes` + 1 bytes of UTF-8: a note's end, or another file's start."""
         if not (self._drafts or self._exists(path)):
             return b""
         target = path if is_note else self.resolve(path)
@@ -255,17 +265,26 @@ class Workspace:
         if not target:
             self._omit(path, "lies outside the directory", "copy it there")
             return b""
+        size_bytes = _WIDEST_CHAR_BYTES * (max_bytes + 4)
         try:
             with open_untrusted_file(self._directory, target) as file:
-                if is_note:
-                    file.seek(max(os.fstat(file.fileno()).st_size - max_bytes - 1, 0))
-                data = file.read(max_bytes + 1)
+                data = file.read(size_bytes)
+                excess_bytes = os.fstat(file.fileno()).st_size - size_bytes
+                if is_note and excess_bytes > 0:
+                    file.seek(excess_bytes + -excess_bytes % _WIDEST_CHAR_BYTES)
+                    decoded = decode_ending(file.read(size_bytes), data)
+                else:
+                    decoded = decode_bytes(data, is_cut=excess_bytes > 0)
         except OSError, UsageError:
             self._omit(path, "is a link or unreadable", "put a readable copy there")
             return b""
-        lost_bytes = len(data) - len(data.decode(errors="ignore").encode())
-        if b"\0" in data or lost_bytes > (_SPLIT_BYTES if len(data) > max_bytes else 0):
-            self._omit(path, "loses characters that are not UTF-8", "save it as UTF-8")
+        if remark := "it is not plain text" if decoded.is_binary else decoded.remark:
+            self._remarks[path] = remark
+            self._omit(path, f"may be misread: {remark}", "save it as UTF-8")
+        if decoded.encoding != "utf-8":
+            self._converted.add(path)
+        data = decoded.text.encode()
+        data = data[-max_bytes - 1 :] if is_note else data[: max_bytes + 1]
         return data if len(data) > max_bytes or data.strip() else b""
 
     def _load_instructions(self, budget_bytes: int) -> int:
@@ -352,14 +371,16 @@ class Workspace:
         try:
             skill = parse_skill(_decode(data))
         except SkillError as error:
-            if all(omission.subject != path for omission in self.omissions):
+            if data or all(omission.subject != path for omission in self.omissions):
                 self._omit(path, f"is invalid: {error.problem}", error.remedy or "correct it")
             return ""
         if skill.is_manual:
             remedy = "remove its disable-model-invocation"
             self._omit(path, "is not offered to the model", remedy, is_minor=True)
             return ""
-        return one_line(skill.description, _MAX_DESCRIPTION_CHARS) or "(no description)"
+        description = one_line(skill.description, _MAX_DESCRIPTION_CHARS) or "(no description)"
+        # An agent program's own tool may read only UTF-8.
+        return f"(use `read_document`) {description}" if path in self._converted else description
 
     def _load_notes(self, budget_bytes: int) -> None:
         """Read the standard notes and the latest daily ones, and list the others."""

@@ -19,6 +19,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secret_formats import KEY_PREFIX
 from peer.home.secrets import SecretDetector
 from peer.home.storage.mail.blobs import CHUNK_BYTES
+from peer.platform.encoding import find_byte_order_mark
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from soma_protocol import canonical, limits
@@ -98,9 +99,12 @@ def screen_attachment(
             yield from source.read()
             return
         overlap = b""
+        is_marked = False
         for chunk in source.read():
-            data = overlap + chunk
-            is_text = b"\0" not in chunk or KEY_PREFIX.encode() in data
+            is_marked = is_marked or bool(not overlap and find_byte_order_mark(chunk))
+            # Without its zero bytes, a secret in UTF-16 is found too.
+            data = (overlap + chunk).replace(b"\0", b"") if is_marked else overlap + chunk
+            is_text = is_marked or b"\0" not in chunk or KEY_PREFIX.encode() in data
             # Replacing invalid UTF-8 is slow, and this software's own secrets are ASCII.
             text = data.decode("utf-8" if is_text else "latin-1", errors="replace")
             refuse_secrets(peer, text, label, is_public=is_public and is_text, detector=detector)

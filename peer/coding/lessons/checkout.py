@@ -28,6 +28,7 @@ from peer.engines.references import (
 )
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
+from peer.platform.encoding import decode_bytes
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from soma_protocol import canonical
 
@@ -110,7 +111,7 @@ def _list_included(path: str, content: bytes, *, parses: bool) -> list[str]:
         targets = (os.path.join(os.path.dirname(path), name) for name in names)
         return list(filter(os.path.isfile, islice(targets, _MAX_FILES)))
 
-    text = content.decode("utf-8-sig", errors="replace")
+    text = decode_bytes(content, is_cut=True).text
     candidates = locate(list_candidates(text))
     return locate(list_references(text)) if candidates and parses else candidates
 

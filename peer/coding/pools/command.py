@@ -10,7 +10,7 @@ from collections.abc import Callable
 from peer.coding.pools.worker.foreground import PoolWorker, PoolWorkerOptions
 from peer.home.config.settings import parse_settings_text
 from peer.home.validation import parse_duration_ms
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.platform.system import list_stop_signals
 from peer.service.daemon.supervisor import DaemonSpec, EventFields
 from peer.trust.governance.ticket_codes import extract_code
@@ -49,7 +49,7 @@ def _parse_idle_ms(text: str) -> int:
 def _read_file(path: str, option: str) -> str:
     try:
         with open(path, "rb") as file:
-            return decode_text(file.read(_MAX_FILE_BYTES), "replace")
+            return decode_bytes(file.read(_MAX_FILE_BYTES)).text
     except OSError as error:
         # The path is not shown, because the user may have passed the token in its place.
         raise UsageError(

@@ -28,7 +28,7 @@ from peer.home.config.setting_checks import (
 from peer.home.config.setting_sections import Section, SettingValue, define_setting
 from peer.home.extension_points import ExtensionPoint
 from peer.home.manifest import import_member
-from peer.platform.encoding import open_text
+from peer.platform.encoding import decode_bytes
 from soma_protocol.errors import UsageError
 from soma_protocol.records import NamedTuple, record, replace
 
@@ -462,12 +462,12 @@ def read_settings_text(path: str) -> str:
         UsageError: The file is unreadable or is not UTF-8.
     """
     try:
-        # Keep the editor's line endings.
-        with open_text(path, newline="") as file:
-            return file.read()
+        with open(path, "rb") as file:
+            decoded = decode_bytes(file.read())
     except FileNotFoundError:
         return ""
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not UTF-8", "save the file as UTF-8 or remove it") from error
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error})", "fix or remove that file") from error
+    if decoded.remark:  # A guess could name another path, and the next change would store it.
+        raise UsageError(f"{path} is not UTF-8", "save the file as UTF-8 or remove it")
+    return decoded.text

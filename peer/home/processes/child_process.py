@@ -110,6 +110,7 @@ class TaskProcess:
         lower_priority(self.pid)
         self._wrap = wrap
         self._on_stderr = on_stderr
+        self.on_stdout: Callable[[bytes], None] | None = None  # It gets the undecoded output.
         self._pipes = ProcessPipes(self._process)
         self._unfinished_lines: dict[int, bytes] = {}  # By stream.
 
@@ -120,6 +121,8 @@ class TaskProcess:
     def read_lines(self, idle_s: float) -> Iterator[str | None]:
         """Yield output lines until the exit, and None after stderr or each silent `idle_s`."""
         for item in self._pipes.read_chunks(idle_s, allow_daemons=True):
+            if item is not None and item[0] == STDOUT and self.on_stdout is not None:
+                self.on_stdout(item[1])
             yield from [None] if item is None else self._split_lines(*item)
 
     def _split_lines(self, stream: int, chunk: bytes) -> Iterator[str | None]:

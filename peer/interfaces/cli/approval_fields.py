@@ -11,7 +11,7 @@ import click
 
 from peer.home.text import truncate
 from peer.interfaces.formatting import output
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.platform.terminal import is_terminal
 from peer.trust.approvals.fields import check_options, convert_corrections, is_number
 from peer.trust.approvals.presentation import (
@@ -58,8 +58,11 @@ def edit_fields(path: str, approval: Approval, corrections: Mapping[str, str]) -
         except click.ClickException as error:
             raise UsageError("the editor has failed", "check $VISUAL or $EDITOR") from error
         with open(path, "rb") as file:
-            draft = decode_text(file.read(), "surrogateescape")
+            decoded = decode_bytes(file.read())
+        draft = decoded.text
         try:
+            if decoded.remark:  # A call must not be made with a guess.
+                raise UsageError(f"the draft is not UTF-8: {decoded.remark}", "save it as UTF-8")
             edited = {**corrections, **_parse_draft(approval, draft)} if draft.strip() else {}
             check_options(approval, DecisionOptions(corrections=edited), always=False)
         except UsageError as error:

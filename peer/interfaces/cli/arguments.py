@@ -20,8 +20,9 @@ from peer.home.validation import (
     check_utf8,
 )
 from peer.interfaces.cli.options import PeerCommand, context_option
+from peer.interfaces.formatting.output import print_warning
 from peer.interfaces.parameters import parse_path
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.platform.terminal import END_OF_INPUT_KEYS, is_terminal
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
@@ -123,9 +124,11 @@ def _read_text_file(path: str) -> str:
         raise UsageError(
             f"{path} is larger than {limits.item_bytes_max} bytes; split it into smaller files"
         )
-    try:
-        return decode_text(data)
-    except UnicodeDecodeError as error:
+    decoded = decode_bytes(data)
+    if decoded.is_damaged:
         raise UsageError(
-            f"{path} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
-        ) from error
+            f"{path} is not text, or mixes encodings", "save it as plain text in UTF-8"
+        )
+    if decoded.remark:
+        print_warning(f"{path}: {decoded.remark}; save it as UTF-8 to be sure")
+    return decoded.text

@@ -8,7 +8,7 @@ import sys
 import click
 
 from peer.home.secret_files import MAX_SECRET_BYTES
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.platform.terminal import is_terminal
 from peer.trust.governance.ticket_codes import extract_code, is_code
 from soma_protocol.errors import UsageError
@@ -35,11 +35,11 @@ def read_code(source: str) -> str:
     if source == "-" and can_ask_for_code():
         text = click.prompt("Invitation code (not shown)", hide_input=True, err=True)
     elif source == "-":
-        text = decode_text(sys.stdin.buffer.readline(MAX_SECRET_BYTES), "ignore")
+        text = decode_bytes(sys.stdin.buffer.readline(MAX_SECRET_BYTES), is_cut=True).text
     elif not is_code(source) and os.path.exists(source) and not os.path.isdir(source):
         try:
             with open(source, "rb") as file:
-                text = decode_text(file.read(MAX_SECRET_BYTES), "ignore")
+                text = decode_bytes(file.read(MAX_SECRET_BYTES)).text
         except OSError as error:
             raise UsageError(
                 f"cannot read {source} ({error.strerror})", "check the path"

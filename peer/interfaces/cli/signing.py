@@ -34,7 +34,7 @@ from peer.membership.stewards.move_network import have_all_followed
 from peer.membership.stewards.signing import SigningSession
 from peer.membership.stewards.steward_keys import StewardKeys, adopt_next_key, discard_unused_entry
 from peer.membership.stewards.store import FolderArchive
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes, find_byte_order_mark
 from peer.platform.terminal import is_terminal
 from peer.trust.governance.goals import load_effective_charters
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
@@ -325,8 +325,9 @@ def read_passphrase(path: str) -> bytes:
             data: bytes = file.read(2 * (MAX_PASSPHRASE_BYTES + 4))
     except OSError as error:
         raise UsageError(f"cannot read {label} ({error.strerror}); check the path") from error
-    with suppress(UnicodeDecodeError):  # A passphrase need not be text.
-        data = decode_text(data).encode()
+    # A passphrase need not be text, and a guess could differ between versions.
+    if find_byte_order_mark(data) and not (decoded := decode_bytes(data)).is_damaged:
+        data = decoded.text.encode()
     passphrase = data.removesuffix(b"\n").removesuffix(b"\r")
     if not passphrase or len(passphrase) > MAX_PASSPHRASE_BYTES:
         raise UsageError(f"{label} must contain a passphrase of 1 to {MAX_PASSPHRASE_BYTES} bytes")

@@ -134,7 +134,7 @@ def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
 
 
 def read_document(peer: Peer, path: str, part: int = 1) -> Iterator[str]:
-    """Read a PDF file or a spreadsheet (xlsx, xls, ods). part: which part of a long one."""
+    """Read a PDF file, a spreadsheet or non-UTF-8 text. part: which part of a long one."""
     return _quote_part(open_turn(peer).read_document(path), part)
 
 

@@ -14,7 +14,7 @@ from peer.membership.stewards import charters
 from peer.membership.stewards.charter_toml import CharterDraft, parse_draft
 from peer.membership.stewards.halts import resolve_scope
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter
@@ -137,13 +137,12 @@ def read_draft(file: str, scope: str | None) -> CharterDraft:
     """Parse a charter's draft, or raise `UsageError`, also if it names another scope."""
     try:
         with open(file, "rb") as stream:  # The parser rejects a file that exceeds the limit.
-            draft = parse_draft(decode_text(stream.read(limits.steward_bytes_max + 1)))
+            decoded = decode_bytes(stream.read(limits.steward_bytes_max + 1))
+        if decoded.remark:  # A signature must not cover a guess.
+            raise UsageError(f"it is not valid UTF-8: {decoded.remark}", "save it as UTF-8")
+        draft = parse_draft(decoded.text)
     except OSError as error:
         raise UsageError(f"cannot read {file} ({error.strerror}); check the path") from error
-    except UnicodeDecodeError as error:
-        raise UsageError(
-            f"{file} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
-        ) from error
     except UsageError as error:
         raise UsageError(f"{file}: {error}") from error
     if scope and draft.scope not in (None, scope):

@@ -50,6 +50,7 @@ from peer.interfaces.web.models import (
     choose_next_path,
     require_form_text,
 )
+from peer.platform.encoding import decode_bytes, decode_ending
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.service.tick.agents import tick_agent
 from peer.trust.approvals.decisions import list_pending, list_rules
@@ -129,7 +130,7 @@ def _describe_records(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) 
         ],
         "changes": [(turn, load_changes(turn)) for turn in turns],
         "notes": [
-            (path, mask(data.decode(errors="replace")), len(data) > MAX_NOTES_BYTES)
+            (path, mask(_decode_notes(data)), len(data) > MAX_NOTES_BYTES)
             for path, data in notes.items()
         ],
     }
@@ -159,6 +160,11 @@ def _describe_routine(agent: LocalPeer, routine: StoredRoutine) -> Row:
         "last_run_at": agent.home[RoutineStore].get_last_run_ms(routine.name),
         "problem": problem if routine.is_approved else "it waits for your approval",
     }
+
+
+def _decode_notes(data: bytes) -> str:
+    is_cut = len(data) > MAX_NOTES_BYTES
+    return (decode_ending(data, b"") if is_cut else decode_bytes(data)).annotate()
 
 
 def _read_notes(directory: str) -> dict[str, bytes]:

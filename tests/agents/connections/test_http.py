@@ -193,7 +193,7 @@ XML = f'<?xml version="1.0" encoding="iso-8859-15"?><a>{TEXT}</a>'
         (TEXT.encode("utf-16"), {"content_type": "application/json"}, TEXT, False),
         (XML.encode("iso-8859-15"), {"content_type": "application/atom+xml"}, XML, False),
         (TEXT.encode("cp1252"), DOWNLOAD, TEXT, True),
-        (b"caf\xe9", {"content_type": "text/plain"}, "caf\ufffd", True),
+        (b"caf\xe9", {"content_type": "text/plain"}, "café", True),
         (b"%PDF-1.4", {"content_type": "application/pdf"}, "", True),
         (bytes(range(256)), {}, "", True),
         (b"%PDF-1.4\n%\xe2\xe3", {"content_type": "text/html; charset=latin1"}, "", True),

@@ -152,6 +152,14 @@ def test_passages_are_bounded_and_lose_no_character(text: str) -> None:
     assert all(character in remaining for character in "".join(text.split()))
 
 
+def test_file_in_utf16_is_searched_but_not_its_conflict_copy(clerk: Clerk) -> None:
+    """FILES-6, WORKSPACE-2."""
+    (clerk.directory / "suppliers.md").write_text(FACT, "utf-16")
+    copy = clerk.directory / "suppliers.sync-conflict-20261121-015315-N3EJAFG.md"
+    copy.write_text(FACT.replace("Thursday", "Saturday"))
+    assert (clerk.recalls(), clerk.recalls("Saturday")) == (True, False)
+
+
 def test_search_follows_a_changed_deleted_or_oversized_file(clerk: Clerk, monkeypatch) -> None:
     file = clerk.directory / "suppliers.md"
     file.write_text(FACT)

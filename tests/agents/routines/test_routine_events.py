@@ -247,6 +247,30 @@ def test_links_and_large_files_are_left_out_and_reported(team, tmp_path: Path, m
     assert "large" not in summarize_problems(team["books"])
 
 
+def test_conflict_copy_is_left_out_and_reported(team, tmp_path: Path) -> None:
+    """ROUTINE-5, WORKSPACE-2."""
+    watch(team, tmp_path / "scans")
+    (tmp_path / "scans").mkdir()
+    (tmp_path / "scans/bill (2).txt").write_text("1")
+    (tmp_path / "scans/bill (Ann's conflicted copy 2026-11-21).txt").write_text("2")
+    check_folder(team)
+    assert list_reports(team) == ["bill (2).txt=1"]
+    assert "conflict copy" in str(team.read_inbox())
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_data_of_an_event_arrives_in_any_encoding(make_team, encoding: str) -> None:
+    """FILES-6."""
+    turns: list[Turn] = []
+    team = make_team(books=turns.append)
+    team.configure("books", every="never", routines=(Routine(name="orders", text="Book."),))
+    run_by_hand(team["books"], "orders", "Müller;40 €".encode(encoding))
+    team.run(2)
+    [text] = [message.text for message in turns[0].messages]
+    assert text.startswith("Müller;40 €")
+    assert ("guessed" in text) == (encoding == "cp1252")
+
+
 def test_link_in_place_of_a_parent_of_the_folder_is_not_followed(team, tmp_path: Path) -> None:
     """ROUTINE-5."""
     mail, private = tmp_path / "books/mail", tmp_path / "private"

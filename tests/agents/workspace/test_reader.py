@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from peer.agents.definition.config import AgentConfig
+from peer.agents.definition.directory import read_answer_file, read_checklist
 from peer.agents.runner.protection import protect_directory
 from peer.agents.workspace.edits import Edit, check_edit
+from peer.agents.workspace.omissions import list_omissions
 from peer.agents.workspace.reader import MAX_WORKSPACE_BYTES, Workspace
 from soma_protocol.errors import UsageError
 from tests.support.agent_machines import create_laptop
@@ -126,3 +128,79 @@ def test_endless_chain_of_links_is_only_an_omission(tmp_path: Path) -> None:
     for number in range(3_000):
         (tmp_path / str(number or "memory")).symlink_to(str(number + 1))
     assert [omission.subject for omission in Workspace(str(tmp_path)).omissions] == ["memory"]
+
+
+@pytest.mark.parametrize(
+    ("text", "encoding"),
+    [
+        ("Pay Müller 40 € at most.", "utf-16"),
+        ("Pay Müller 40 € at most.", "cp1252"),
+        ("山田さんに確認してください。", "cp932"),
+    ],
+)
+def test_files_arrive_whole_in_any_encoding_and_a_guess_is_reported(
+    tmp_path: Path, text: str, encoding: str
+) -> None:
+    """FILES-6."""
+    files = {
+        "AGENTS.md": f"{text}\r\n@more.md\r\n",
+        "more.md": f"Also: {text}",
+        "HEARTBEAT.md": f"# Daily\r\n- {text}\r\n",
+        "NOTES.md": "FIRST\r\n" + f"{text}\r\n" * 9_000 + "LAST",
+        "skills/pay/SKILL.md": f"---\r\ndescription: {text}\r\n---\r\nPay.",
+    }
+    write_files(tmp_path, files)
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content.encode(encoding))
+    workspace = Workspace(str(tmp_path))
+    assert workspace.instructions["more.md"] == f"Also: {text}"
+    assert workspace.notes["NOTES.md"].endswith(f"{text}\r\nLAST")
+    assert workspace.skills["skills/pay/SKILL.md"].endswith(text)
+    assert f"- {text}" in read_checklist(str(tmp_path))
+    assert read_answer_file(str(tmp_path), "more.md").startswith(f"Also: {text}")
+
+    is_guess = encoding != "utf-16"
+    config = AgentConfig(directory=str(tmp_path), engines=("claude",))
+    reported = {each.subject for each in list_omissions(config) if "misread" in each.problem}
+    assert reported == (set(files) if is_guess else set())
+    assert ("guessed" in format_prompt(workspace)) == is_guess
+    assert ("guessed" in read_checklist(str(tmp_path))) == is_guess
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_checklist_with_only_a_heading_is_empty_in_any_encoding(
+    tmp_path: Path, encoding: str
+) -> None:
+    (tmp_path / "HEARTBEAT.md").write_bytes("# Täglich\r\n".encode(encoding))
+    assert not read_checklist(str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    "mark",
+    [
+        ".sync-conflict-20261121-015315-N3EJAFG",
+        " (Ann's conflicted copy 2026-11-21)",
+        " (In Konflikt stehende Kopie von Ann 2026-11-21)",
+        " (conflicted copy 2026-11-21 015315)",
+        "_conflict-20261121-015315",
+        " (SFConflict ann@example.org 2026-11-21-01-53-15)",
+        "_LAPTOP_Nov-21-015315-2026_Conflict",
+    ],
+)
+def test_conflict_copy_is_left_out_of_the_prompt_and_reported(tmp_path: Path, mark: str) -> None:
+    """WORKSPACE-2."""
+    copies = {
+        f"AGENTS{mark}.md": "",
+        f"memory/2026-03-02{mark}.md": "",
+        f".claude/rules/pay{mark}.md": "",
+        f"skills/pay{mark}": "/SKILL.md",
+    }
+    write_files(tmp_path, {name + inner: "STALE" for name, inner in copies.items()})
+    write_files(tmp_path, {"memory/2026-03-02 (conflict with Ann).md": "CURRENT"})
+    prompt = format_prompt(Workspace(str(tmp_path)))
+    assert [word in prompt for word in ("CURRENT", "STALE", mark)] == [True, False, False]
+    config = AgentConfig(directory=str(tmp_path), engines=("claude",))
+    for with_minor in (False, True):
+        omissions = list_omissions(config, with_minor=with_minor)
+        reported = [each.subject for each in omissions if "conflict copy" in each.problem]
+        assert sorted(reported) == sorted(copies)

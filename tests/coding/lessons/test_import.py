@@ -95,7 +95,7 @@ def test_secret_and_unreadable_file_are_reported_and_keep_earlier_insights(
     import_files(core.local, str(notes))
     before = list_current(core)
     write_file(notes / "team.md", NOTES.replace("blue pool.", f"{'long way. ' * 200}{TOKEN}"))
-    (notes / "other.md").write_bytes(b"caf\xe9")
+    (notes / "other.md").write_bytes(b"\x89PNG\r\n\x1a\n\0\0")
     result = import_files(core.local, str(notes))
     assert [entry.section for entry in result.skipped] == [None, "Deploy"]
     assert TOKEN not in json.dumps(result.to_json())
@@ -239,3 +239,16 @@ def test_password_of_the_named_repository_is_never_imported(
     for repository in (str(shop), None):  # The second import uses the options of the first.
         result = import_files(core.local, str(notes), repository=repository)
         assert [entry.section for entry in result.skipped] == ["Build"]
+
+
+def test_legacy_encoding_is_imported_with_a_warning_and_a_conflict_copy_is_skipped(
+    core: Peer, notes: Path
+) -> None:
+    (notes / "other.md").write_bytes("Müller gets 40 €.".encode("cp1252"))
+    write_file(notes / "other.sync-conflict-20261121-015315-N3EJAFG.md", "Müller gets 90 €.")
+    result = import_files(core.local, str(notes))
+    published = json.dumps([*map(repr, list_current(core))], ensure_ascii=False)
+    assert "Müller gets 40 €." in published
+    assert "90 €" not in published
+    assert ["guessed as cp1252" in warning for warning in result.warnings] == [True]
+    assert [entry.reason for entry in result.skipped] == ["it is a sync tool's conflict copy"]

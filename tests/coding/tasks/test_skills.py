@@ -135,7 +135,7 @@ def test_broken_skill_fails_a_remote_task_without_revealing_its_path(cli: PeerCl
 
 @pytest.mark.integration
 def test_every_unusable_entry_is_listed_with_a_remedy(cli: PeerCli) -> None:
-    folder = write_skill(cli, "latin", b"caf\xe9").parents[1]
+    folder = write_skill(cli, "binary", b"\x89PNG\r\n\x1a\n\0\0").parents[1]
     for name, content in {"Two Words": "Sort.", "shell": "Sort.", "huge": "x" * 200_000}.items():
         write_skill(cli, name, content)
     write_skill(cli, "a" * 64, "Sort.")
@@ -144,7 +144,7 @@ def test_every_unusable_entry_is_listed_with_a_remedy(cli: PeerCli) -> None:
     (folder / "pipe").mkdir()
     os.mkfifo(folder / "pipe/SKILL.md")
     broken = {name for name, row in list_rows(cli).items() if row["problem"] and row["remedy"]}
-    assert broken == {"latin", "Two Words", "shell", "huge", "loose", "dangling", "pipe"}
+    assert broken == {"binary", "Two Words", "shell", "huge", "loose", "dangling", "pipe"}
 
 
 def test_manual_skill_is_not_offered_to_agents(cli: PeerCli) -> None:

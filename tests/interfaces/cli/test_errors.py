@@ -411,7 +411,7 @@ def test_non_utf8_arguments_are_rejected(peer: PeerCli) -> None:
     peer("halt", "--reason", b"\xff", code=2)
     peer("join", b"/tmp/\xff", "--name", "new", code=2)
     peer("join", str(peer.share), "--name", b"\xff", code=2)
-    (peer.base / "latin").write_bytes("Käse".encode("latin-1"))
+    (peer.base / "latin").write_bytes("Grüße, K".encode() + b"\xe4se")
     assert "UTF-8" in peer("send", "--as", "core", "librarian", "--file", "latin", code=2).stderr
     peer("inbox", "--home", b"/tmp/\xff", code=3)
     assert peer("message", "trace", "--as", "core", "--json").json == []

@@ -1,6 +1,6 @@
 """Reach a mailbox: its tools, and the polls of the routines that watch it.
 
-parsing      A mail's bytes as headers, text and files, within limits. It uses `charsets`,
+parsing      A mail's bytes as headers, text and files, within limits. It uses `cleaning`,
              `headers`, `parts`, `content` and `html_text`.
 quotations   The trailing quotation that a request already has.
 composing    The bytes of a new mail.

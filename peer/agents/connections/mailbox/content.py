@@ -10,15 +10,14 @@ import mimetypes
 import re
 from typing import NamedTuple
 
-from peer.agents.connections.mailbox.charsets import (
+from peer.agents.connections.mailbox.cleaning import (
     clean_line,
     clean_text,
-    decode_text,
-    find_charset,
 )
 from peer.agents.connections.mailbox.headers import decode_words, parse_parameters
 from peer.agents.connections.mailbox.html_text import convert_html
 from peer.agents.connections.mailbox.parts import MESSAGE_TYPES, Part, decode_body
+from peer.platform.encoding import decode_bytes
 
 MAX_TEXT_CHARS = 200_000
 MAX_TEXT_BYTES = 2_000_000  # Of all text parts together, including markup.
@@ -115,17 +114,17 @@ class _ContentReader:
         return "\n".join([*lines, "", self.read(mail)]).rstrip()
 
     def _read_text(self, part: Part, data: bytes) -> str:
-        if len(data) > self._text_bytes_left:
+        if is_cut := len(data) > self._text_bytes_left:
             self._notices.append(_LONG_TEXT)
             data = data[: self._text_bytes_left]
         self._text_bytes_left -= len(data)
         is_html = part.media_type == "text/html"
-        charset = part.parameters.get("charset") or (find_charset(data) if is_html else "")
-        text, is_certain = decode_text(data, charset)
+        decoded = decode_bytes(data, part.parameters.get("charset", ""), is_cut=is_cut)
+        text = decoded.text
         if "\0" in text and len(_CONTROL_CHARACTER.findall(text)) > 10 + len(text) // 20:
             self._notices.append("A text part holds binary data, so it is not shown.")
             return ""
-        if not is_certain:
+        if decoded.remark:
             self._notices.append("The text's charset is unclear, so some characters may be wrong.")
         text = clean_text(text)
         if is_html:

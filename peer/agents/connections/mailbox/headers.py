@@ -13,7 +13,8 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from peer.agents.connections.mailbox.charsets import clean_line, decode_text
+from peer.agents.connections.mailbox.cleaning import clean_line
+from peer.platform.encoding import decode_bytes
 
 MAX_ADDRESS_CHARS = 254  # RFC 5321, section 4.5.3.1.
 MESSAGE_ID = re.compile(r"<[!-;=?-~]{1,900}>")  # With a header's name, it fits a line of a mail.
@@ -68,12 +69,12 @@ def decode_words(value: str) -> str:
         word_charset = word[1].partition("*")[0].lower()
         # A character may be split between two words.
         if gap.strip() or word_charset != charset:
-            pieces += [decode_text(pending, charset)[0], gap if gap.strip() else ""]
+            pieces += [decode_bytes(pending, charset).text, gap if gap.strip() else ""]
             pending = b""
         data = word[3].encode(errors="replace")
         pending += decode_base64(data) if word[2] in "bB" else binascii.a2b_qp(data, header=True)
         charset, position = word_charset, word.end()
-    return clean_line("".join([*pieces, decode_text(pending, charset)[0], value[position:]]))
+    return clean_line("".join([*pieces, decode_bytes(pending, charset).text, value[position:]]))
 
 
 def parse_parameters(value: str) -> dict[str, str]:
@@ -95,7 +96,7 @@ def parse_parameters(value: str) -> dict[str, str]:
                 charset, _, content = text.split("'", 2)
             encoded = content.encode(errors="replace")
             data += unquote_to_bytes(encoded) if is_encoded else encoded
-        parameters[name] = decode_text(data, charset)[0]
+        parameters[name] = decode_bytes(data, charset).text
     return parameters
 
 

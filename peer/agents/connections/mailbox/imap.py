@@ -20,7 +20,7 @@ from typing import Any, NamedTuple, Self
 
 from imap_tools.imap_utf7 import utf7_decode, utf7_encode
 
-from peer.agents.connections.mailbox.charsets import clean_line
+from peer.agents.connections.mailbox.cleaning import clean_line
 from peer.agents.connections.mailbox.imap_client import CONNECTION_ERRORS, open_client, quote_string
 from peer.agents.connections.mailbox.login import MailLogin, parse_server, quote_answer
 from peer.agents.connections.transport import NoReplyError, NotSentError

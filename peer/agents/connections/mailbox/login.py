@@ -14,7 +14,7 @@ import ssl
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from peer.agents.connections.mailbox.charsets import clean_line
+from peer.agents.connections.mailbox.cleaning import clean_line
 from peer.agents.connections.transport import NotSentError
 from peer.home.text import truncate
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from peer.agents.connections.mailbox.charsets import clean_line
+from peer.agents.connections.mailbox.cleaning import clean_line
 from peer.agents.connections.mailbox.content import MailFile, read_content
 from peer.agents.connections.mailbox.headers import (
     MESSAGE_ID,

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.agents.connections.mailbox.charsets import decode_text, find_charset
 from peer.agents.connections.mailbox.headers import decode_base64, parse_parameters
+from peer.platform.encoding import decode_bytes
 
 MAX_PARTS = 500
 MAX_DEPTH = 20
@@ -32,6 +32,7 @@ _FIELD = re.compile(rb"([!-9;-~]{1,100})[ \t]{0,100}:")
 _MEDIA_TYPE = re.compile(r"[\w.+-]+/[\w.+-]+", re.ASCII)
 _PLAIN_ENCODINGS = ("", "7bit", "8bit", "binary", "7-bit", "8-bit", "7bits", "8bits", "none")
 _TOO_COMPLEX = "The mail has too many parts or levels, so some are left out."
+_CHARSET = re.compile(rb"""(?i)charset\s?=\s?["']?(?!utf-?16)([\w-]+)""")
 _LONG_HEADERS = "Some of the mail's headers are too long, so a part of it is left out."
 
 
@@ -176,13 +177,14 @@ class _Splitter:
             self._notices.append(_LONG_HEADERS)
             size = len(data)
         # A header that is neither ASCII nor UTF-8 is usually in the charset of the text.
-        charset = "" if block.isascii() else find_charset(window)
+        declaration = None if block.isascii() else _CHARSET.search(window)
+        charset = declaration[1].decode() if declaration else ""
         headers: dict[str, list[str]] = {}
         for name, lines in fields:
             value = b"".join(lines).strip()
             if len(value) > MAX_HEADER_CHARS:
                 self._notices.append(_LONG_HEADERS)
-            text = decode_text(value[:MAX_HEADER_CHARS], "" if value.isascii() else charset)[0]
+            text = decode_bytes(value[:MAX_HEADER_CHARS], charset).text
             headers.setdefault(name, []).append(text)
         return headers, data[size:]
 

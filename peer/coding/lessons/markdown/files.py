@@ -17,7 +17,8 @@ from pathlib import PurePath
 from peer.engines.catalog import list_equipment_paths, list_programs
 from peer.engines.catalog.descriptor import AgentProgram
 from peer.home.repository import find_repository
-from peer.platform.encoding import decode_text
+from peer.platform.conflict_copies import CONFLICT_PROBLEM, is_conflict_copy
+from peer.platform.encoding import DecodedText, decode_bytes
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
@@ -190,13 +191,15 @@ def _is_valid_name(name: str) -> bool:
     return name.isprintable() or not re.search("[\x00-\x1f\ud800-\udfff]", name)
 
 
-def read_markdown_file(path: str) -> str:
+def read_markdown_file(path: str) -> DecodedText:
     """Return the text of a file, given its absolute path without links.
 
     Raises:
-        UsageError: The file is a link, unreadable, too large or not UTF-8. The message is a clause
-            that starts with "it".
+        UsageError: The file is a link, unreadable, too large, not text or a conflict copy. The
+            message is a clause that starts with "it".
     """
+    if is_conflict_copy(os.path.basename(path)):
+        raise UsageError(f"it {CONFLICT_PROBLEM}")
     root = os.path.dirname(path)
     while root != (parent := os.path.dirname(root)) and os.access(parent, os.R_OK):
         root = parent
@@ -207,10 +210,7 @@ def read_markdown_file(path: str) -> str:
         raise UsageError("it is a link, or not a readable regular file") from error
     if len(data) > MAX_FILE_BYTES:
         raise UsageError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB")
-    try:
-        text = decode_text(data)
-    except UnicodeDecodeError as error:
-        raise UsageError("it is not UTF-8 text") from error
-    if "\0" in text:
-        raise UsageError("it is not UTF-8 text")
-    return text
+    decoded = decode_bytes(data)
+    if decoded.is_binary or decoded.is_damaged:
+        raise UsageError("it is not text, or mixes encodings")
+    return decoded

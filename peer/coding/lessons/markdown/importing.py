@@ -92,6 +92,7 @@ class ImportResult(JsonModel):
         interrupted: The reason why some changes are not published yet, or None.
         left_out: The files that are only referenced with `@`, and so are not imported.
         scopes: For each repository and squad, a phrase that names it and the insights' readers.
+        warnings: A sentence about each file whose encoding was guessed.
     """
 
     path: str
@@ -106,6 +107,7 @@ class ImportResult(JsonModel):
     interrupted: str | None = None
     left_out: tuple[SkippedText, ...] = ()
     scopes: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def import_path(
@@ -158,6 +160,7 @@ class _PathImport:
         self._skipped: list[SkippedText] = []
         self._skipped_keys = set[tuple[str, str]]()
         self._left_out: list[SkippedText] = []
+        self._warnings: list[str] = []
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
         self._open_detector = cache(lambda *directories: SecretDetector(peer, directories))
@@ -167,6 +170,7 @@ class _PathImport:
         """Read and split the files, given the options of every imported path."""
         collection = DocumentCollection(self._path)
         self._skipped += collection.skipped
+        self._warnings += collection.warnings
         self._left_out += collection.left_out.values()
         for file, document in collection.documents.items():
             try:
@@ -256,6 +260,7 @@ class _PathImport:
             interrupted=interrupted,
             left_out=tuple(self._left_out),
             scopes=tuple(self._describe_scopes()),
+            warnings=tuple(self._warnings),
         )
         return replace(result, **counts)
 
@@ -371,6 +376,7 @@ class DocumentCollection:
         documents: The documents, by absolute path.
         skipped: The files that could not be read, whose earlier insights stay.
         left_out: The other files that they reference with `@`.
+        warnings: A sentence about each file whose encoding was guessed.
     """
 
     def __init__(self, path: str) -> None:
@@ -382,6 +388,7 @@ class DocumentCollection:
         self.documents: dict[str, Document] = {}
         self.skipped = [SkippedText(name, None, why) for name, why in listing.unreadable.items()]
         self.left_out: dict[str, SkippedText] = {}
+        self.warnings: list[str] = []
         self._listed = set(listing.files)
         for file in listing.files:
             target = os.path.realpath(file)
@@ -409,13 +416,15 @@ class DocumentCollection:
 
     def _read(self, file: str) -> None:
         try:
-            text = files.read_markdown_file(file)
+            decoded = files.read_markdown_file(file)
         except SomaError as error:
             self.skipped.append(SkippedText(file, None, str(error)))
             return
-        self.documents[file] = parse_document(text)
+        if decoded.remark:
+            self.warnings.append(f"{file}: {decoded.remark}; save it as UTF-8 to be sure")
+        self.documents[file] = parse_document(decoded.text)
         if file == self._path or self._is_rule(file):
-            for word in filter(is_file_name, list_references(text)):
+            for word in filter(is_file_name, list_references(decoded.text)):
                 name = os.path.expanduser(word) if word.startswith("~/") else word
                 target = os.path.normpath(os.path.join(os.path.dirname(file), name))
                 if target not in self._listed:

@@ -108,6 +108,7 @@ def _format_import(result: ImportResult, *, is_dry_run: bool) -> Iterator[str]:
         section = f', section "{entry.section}"' if entry.section else ""
         skipped.append(f"Skipped {os.path.relpath(entry.file, base)}{section}: {entry.reason}")
     yield from _limit_lines(skipped)
+    yield from _limit_lines([*result.warnings])
 
 
 def _limit_lines(lines: list[str]) -> Iterator[str]:

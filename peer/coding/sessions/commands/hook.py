@@ -22,7 +22,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
@@ -103,4 +103,4 @@ def _read_hook_input() -> dict[str, Any]:
     """Return the JSON object on stdin, or an empty one if the input is missing or invalid."""
     if is_terminal(sys.stdin):
         return {}
-    return parse_object(decode_text(sys.stdin.buffer.read(), "replace"))
+    return parse_object(decode_bytes(sys.stdin.buffer.read()).text)

@@ -30,7 +30,8 @@ from peer.engines.skill_format import (
     parse_skill,
 )
 from peer.home.text import one_line
-from peer.platform.encoding import decode_text
+from peer.platform.conflict_copies import CONFLICT_PROBLEM, is_conflict_copy
+from peer.platform.encoding import decode_bytes
 from soma_protocol.records import record
 
 MAX_SOURCE_BYTES = 32 << 20
@@ -149,6 +150,8 @@ class _Loader:
         self._remaining_visits -= 1
         if self._remaining_visits < 0:
             self._report("limit", "further rules and skills", "there are too many files")
+        elif is_conflict_copy(posixpath.basename(path)):
+            self._report("invalid", path, f"it {CONFLICT_PROBLEM}")
         elif not self._source.is_unreachable(path, folder):
             return True
         elif self._is_personal:
@@ -191,11 +194,9 @@ class _Loader:
             self._report("limit", file.path, f"beyond the limit of {MAX_TEXT_FILES} files")
             return ""
         [content] = self._source.read_files([file])
-        try:
-            text = decode_text(content)
-        except UnicodeDecodeError:
-            text = content.decode(errors="replace")
-        if "\0" in text or content.startswith(LFS_POINTER):
+        decoded = decode_bytes(content)
+        text = decoded.annotate()
+        if decoded.is_binary or content.startswith(LFS_POINTER):
             self._report("invalid", file.path, "not stored as plain text")
             text = ""
         else:

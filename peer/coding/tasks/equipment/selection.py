@@ -43,6 +43,7 @@ from peer.engines.sandbox.paths import has_prefix
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder, write_private
+from peer.platform.encoding import decode_bytes, find_byte_order_mark
 from peer.trust.policy import Action, list_own_machines
 
 MAX_SENT_BYTES = 4 << 20
@@ -122,10 +123,19 @@ def pack_personal_files(peer: LocalPeer, task: Task) -> bytes:
     files = load_equipment(home, MAX_SENT_BYTES).files
     return pack_archive(
         {
-            file.path: mask_own_secrets(content.decode("latin-1"), peer).encode("latin-1")
+            file.path: _mask_content(peer, content)
             for file, content in zip(files, home.read_files(files), strict=True)
         }
     )
+
+
+def _mask_content(peer: LocalPeer, content: bytes) -> bytes:
+    """Return a file without the peer's secrets. All other bytes stay, even in binary data."""
+    if find_byte_order_mark(content):  # UTF-16 would hide a secret from the search below.
+        decoded = decode_bytes(content)
+        if (text := mask_own_secrets(decoded.text, peer)) != decoded.text:
+            return decoded.byte_order_mark + text.encode(decoded.encoding)
+    return mask_own_secrets(content.decode("latin-1"), peer).encode("latin-1")
 
 
 def store_personal_files(peer: LocalPeer, task: Task, archive: bytes) -> None:

@@ -8,6 +8,7 @@ skill cannot return by deleting or replaying a file (SKILL-1).
 from __future__ import annotations
 
 import os
+import re
 import unicodedata
 
 from peer.agents.definition.directory import SKILL_FILE
@@ -18,7 +19,7 @@ from peer.home.validation import validate_name
 from peer.membership.stewards.charters import get_base_charter, sign_skills
 from peer.membership.stewards.signing import SigningSession
 from peer.membership.stewards.squads import describe_squads, load_draft_roster
-from peer.platform.encoding import open_text
+from peer.platform.encoding import decode_bytes
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, SquadSkill
@@ -49,12 +50,14 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
             "lowercase letters, digits and hyphens"
         )
     try:
-        with open_text(path) as file:
-            text = file.read(limits.skill_chars_max + 1)
+        with open(path, "rb") as file:
+            data = file.read(max_bytes := 8 * (limits.skill_chars_max + 1))  # CRLF in UTF-32.
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error.strerror or error})") from error
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{path} is not valid UTF-8; convert it first") from error
+    decoded = decode_bytes(data, is_cut=len(data) == max_bytes)
+    if decoded.remark:  # A signature must not cover a guess.
+        raise UsageError(f"{path}: {decoded.remark}", "save it as UTF-8")
+    text = re.sub(r"\r\n?", "\n", decoded.text)
     _check_text(text, os.path.dirname(os.path.abspath(path)))
     try:
         parse_skill(text)

@@ -27,7 +27,7 @@ from peer.engines.skill_format import (
 )
 from peer.home.local_peer import LocalPeer
 from peer.home.untrusted import quote_untrusted
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.trust.governance.goals import load_effective_charters
 from peer.trust.governance.squads import list_common_squads, list_own_squads
 
@@ -236,13 +236,13 @@ def _read_skill_folder(source: SkillSource) -> tuple[str, bool]:
             raise SkillError(
                 f"it is larger than {MAX_SKILL_BYTES:,} bytes", "move details into references/"
             )
-        return decode_text(data), len(names) > 1
+        if (decoded := decode_bytes(data)).is_binary:
+            raise SkillError("it is not text", "save it as plain text")
+        return decoded.annotate(), len(names) > 1
     except OSError as error:
         raise SkillError(
             f"it cannot be read ({error.strerror})", "check its permissions and any link's target"
         ) from error
-    except UnicodeDecodeError as error:
-        raise SkillError("it is not valid UTF-8", "save it in that encoding") from error
 
 
 def list_automatic_skills(peer: LocalPeer) -> list[Skill]:

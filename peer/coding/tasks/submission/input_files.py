@@ -18,6 +18,7 @@ from peer.engines.sandbox.paths import has_prefix
 from peer.engines.sandbox.policy import list_private_paths
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
+from peer.platform.encoding import decode_bytes, find_byte_order_mark
 from peer.platform.untrusted_files import copy_untrusted_file
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from soma_protocol import limits
@@ -46,7 +47,10 @@ def read_input_files(peer: LocalPeer, root: str, paths: Sequence[str]) -> dict[s
         buffer = io.BytesIO()
         copy_untrusted_file(root, path, buffer, MAX_FILE_BYTES)
         contents[name] = buffer.getvalue()
-        text = contents[name].decode(errors="replace")
+        data = contents[name]
+        text = (
+            decode_bytes(data).text if find_byte_order_mark(data) else data.decode(errors="replace")
+        )
         refuse_secrets(peer, text, f"the attachment {name}", detector=SecretDetector(peer, [root]))
     return contents
 

@@ -10,6 +10,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from peer.agents.definition.directory import SKILL_FILE
 from peer.coding.tasks.equipment.loader import make_lack
 from peer.coding.tasks.git.file_sources import LFS_POINTER
 from peer.coding.tasks.task_paths import EQUIPMENT
@@ -18,6 +19,7 @@ from peer.coding.tasks.worker.attempt import Attempt
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
 from peer.platform.deletion import delete_tree
+from peer.platform.encoding import decode_bytes
 from peer.platform.untrusted_files import write_untrusted_file
 from soma_protocol.errors import SomaError
 
@@ -69,7 +71,9 @@ def _write_files(attempt: Attempt) -> None:
             continue
         contents = skill.source.read_files(list(skill.files.values()))
         for (path, file), content in zip(skill.files.items(), contents, strict=True):
-            write(f"skills/{name}/{path}", content, 0o700 if file.is_executable else 0o600)
+            # Agent programs load a skill's own file by themselves, as UTF-8.
+            data = decode_bytes(content).annotate().encode() if path == SKILL_FILE else content
+            write(f"skills/{name}/{path}", data, 0o700 if file.is_executable else 0o600)
             if content.startswith(LFS_POINTER) and not file.path.startswith("~"):
                 reason = "the copy of its skill has only the LFS pointer"
                 attempt.lacks.append(make_lack("invalid", file.path, reason))

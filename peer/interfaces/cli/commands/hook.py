@@ -21,7 +21,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.membership.stewards.verify import list_signed_halts
-from peer.platform.encoding import decode_text
+from peer.platform.encoding import decode_bytes
 from peer.trust.governance.refresh import read_local_documents
 
 _HALTED = "Stop now and tell your user: this peer is halted, and only a steward can lift the halt."
@@ -48,7 +48,7 @@ def command(invocation: Invocation, event: str) -> None:
 
 def _find_denial(invocation: Invocation) -> str:
     """Return the reason for denying the tool call on stdin, or "" if there is none."""
-    call = parse_object(decode_text(sys.stdin.buffer.read(), "replace"))
+    call = parse_object(decode_bytes(sys.stdin.buffer.read()).text)
     peer = open_peer(*invocation.identity(), defer_key=True)
     with closing(peer.home):
         read_local_documents(peer)

@@ -87,7 +87,7 @@ def test_sender_is_the_one_real_address_or_is_missing_with_a_notice(header, send
         ("utf-8", "Grüße".encode() + b"\xff", "Grüße\ufffd", False),
         ("unknown", "Grüße".encode("cp1252"), "Grüße", False),
         ("zlib", b"\xe9", "é", False),
-        ("utf-7", b"a+2AA-b", "ab", True),
+        ("", "請求書です".encode("cp932"), "請求書です", False),
         ("utf-8", "a\x1b\0\u202e\U000e0041b\tc\rd".encode(), "ab\tc\nd", True),
     ],
 )
