@@ -337,7 +337,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         peer: The agent.
         turn: The request's latest turn.
         request: The request.
-        notice: The notice, which must not vary between attempts.
+        notice: The notice. One is sent for each state of the request.
 
     Returns:
         False if a notice is owed but cannot be sent, for example during a halt.
@@ -352,7 +352,8 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         reader = Reader(find_owner(peer), routine=request.routine)
     else:
         return True
-    digest = hash_notice(message, notice.text)
+    # The words are left out, so that a later version can change them without sending it again.
+    digest = hash_arguments(NOTICE, [request.routine or request.subject, request.state])
     journal = peer.home[JournalStore]
     entries = journal.list_entries(turn.journal_id)
     if any(
@@ -371,11 +372,6 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
     except SomaError:
         return False
     return True
-
-
-def hash_notice(message: StoredMessage | None, text: str) -> str:
-    """Return the digest by which a journal recognizes a notice about a message or a routine."""
-    return hash_arguments(NOTICE, [message.id if message else "", text])
 
 
 def _send(

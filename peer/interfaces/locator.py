@@ -62,7 +62,7 @@ class Locator:
     def home(self) -> str:
         """The path of the home, the private directory that holds keys and databases.
 
-        A home of version 0.6 is migrated first.
+        A home of an earlier release is migrated first.
 
         Raises:
             HumanNeededError: The migration has to wait for the user, or a restricted turn calls.

@@ -5,6 +5,6 @@ scheduling  The scheduled job, on cron, systemd, launchd or Windows, and the ser
 daemon      The service, which ticks as soon as something changes.
 backup      `peer backup`, which cron can run, and `peer restore`.
 doctor      The checks of `peer doctor`.
-migration   The conversion of a home from version 0.6.
+migration   The conversion of a home from an earlier release.
 hooks       The places at which these, setup and removal call extensions.
 """

@@ -16,7 +16,7 @@ from peer.platform.programs import require_program
 from tests.support.harness.removal import install_only
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.previous_release import settle, wait_for_processes
+from tests.support.releases.programs import settle, wait_for_processes
 from tests.support.repositories import run_git
 from tests.support.scheduler_tools import FakeSchedulerTools
 

@@ -24,7 +24,7 @@ from peer.home.storage.reserve import make_room, release_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
-SCHEMA_VERSION = 23  # Stored as SQLite's `user_version`.
+SCHEMA_VERSION = 24  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 _SELECT_SCRIPTS_STAMP = "SELECT value FROM key_value WHERE name = 'extension_tables'"
 # The key that is set until erasures have reached the extensions that were absent at the time.

@@ -203,11 +203,11 @@ def diagnose_unwritable_disk(path: str) -> str | None:
 
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
-IDENTITY_FORMAT = 4  # Of `identity.json`. Versions 0.4 to 0.6 stated 1 to 3, and earlier none.
+IDENTITY_FORMAT = 5  # Of `identity.json`. Versions 0.4 to 0.7 stated 1 to 4, and earlier none.
 START_AGAIN_REMEDY = (
-    "to keep its insights, use version 0.3 on the old home for `knowledge export DIR`, `connect "
-    "--remove` and `schedule remove --all`; then move that home away, and with this version run "
-    "`peer setup` and `peer knowledge import DIR`"
+    "to keep its insights, install the commit 3cdb655e7 (0.3), and use it on the old home for "
+    "`knowledge export DIR`, `connect --remove` and `schedule remove --all`; then move that home "
+    "away, and with this version run `peer setup` and `peer knowledge import DIR`"
 )
 MAX_FORMER_PATHS = 8
 SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.
@@ -347,9 +347,10 @@ def refuse_old_home(home: str) -> None:
                 refuse_old_identity(os.path.join(home, role, name), f"the home {home}")
 
 
-def list_outdated_peers(home: str, formats: tuple[int, ...] = (1, 2, 3)) -> list[str]:
-    """Return the directories of the peers with one of some earlier values of `IDENTITY_FORMAT`."""
-    prefixes = tuple(b'{"format":%d,' % number for number in formats)  # The JSON is canonical.
+def list_outdated_peers(home: str) -> list[str]:
+    """Return the directories of the peers with an earlier value of `IDENTITY_FORMAT`."""
+    # The JSON is canonical.
+    prefixes = tuple(b'{"format":%d,' % number for number in range(1, IDENTITY_FORMAT))
     folders = []
     with suppress(OSError):
         for name in sorted(os.listdir(os.path.join(home, "peers"))):

@@ -82,6 +82,7 @@ NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
 HAS_LEFT = IntKey("has_left")  # A flag.
 
 # Owned by peer.service.migration.
+UPGRADE = TextKey("upgrade")  # The results of the latest migration, as JSON.
 UPGRADE_REPORT = TextKey("upgrade_report")  # The changes of behaviour, for the user.
 
 # Owned by peer.service.tick and peer.service.daemon.

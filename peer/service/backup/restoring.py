@@ -2,7 +2,8 @@
 
 1. The whole file is decrypted and authenticated before anything is created (BACKUP-5).
 2. The home is unpacked into its own `staging` directory, and each agent's directory beside its
-   place. Paths are adapted and the peers are paused there. A retry discards all of this.
+   place. It is migrated, its paths are adapted and its peers are paused there.
+   A retry discards all of this.
 3. A record of the remaining renames is written. From then on, a retry only completes them.
 
 No step replaces a file, and the peers appear last. `confirmation` ends the pause.
@@ -43,7 +44,8 @@ from peer.service.backup import manifest as layout
 from peer.service.backup.envelope import DamagedBackupError, identify_envelope, read_envelope
 from peer.service.backup.manifest import Manifest
 from peer.service.backup.trees import unpack_member
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from peer.service.migration.home import migrate_home
+from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import NamedTuple, replace
 
 _RECORD_FILE = "restore.json"  # In the home's staging directory, until the owner has confirmed.
@@ -260,10 +262,10 @@ def _adapt_home(
 ) -> list[str]:
     """Pause an unpacked home, adapt its paths, and return a sentence for those that remain."""
     notes: list[str] = []
-    try:
-        paths.refuse_old_home(draft)
-    except SomaError as error:
-        raise UsageError("an earlier release has written the backup", error.remedy) from error
+    paths.refuse_old_home(draft)
+    if paths.list_outdated_peers(draft):
+        drafts = {folder: _locate_draft(directory) for folder, directory in directories.items()}
+        migrate_home(draft, final_home=home, directories=drafts)
     moves = _get_user_move(manifest)
     moves[f"{manifest.home}-local"] = f"{home}-local"  # The default shared folder is beside it.
     moves |= {manifest.directories[folder]: directories[folder] for folder in directories}

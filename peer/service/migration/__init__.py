@@ -1,9 +1,12 @@
-"""The migration of a home from version 0.6.
+"""The migration of a home from the format of any release since 0.4.
 
-home         The steps: locks, backups, commits and the marks of completion.
-tables       The schema, and the rows that every peer has.
-turns        An agent's causes, which gain requests, and its calls and snapshots.
-definitions  An agent's configuration, with the keys that keep its rights as they were.
-approvals    The stored approvals, whose IDs and digests have changed.
-report       The list of what now behaves differently.
+steps     The chain of conversions. It imports nothing else of the product.
+home      The order of locks, backups, steps and commits.
+old_work  The wait for the processes of the earlier version.
+backups   The copies that lead back to it.
+schema    The current definitions of tables, indexes and triggers, after the last step.
+upgrade   The record that the commit leaves for the later stages.
+files     A peer's settings and an agent's `agent.toml`, which follow the commit.
+derived   The stored values that the current code computes.
+report    The list of changes in behaviour.
 """

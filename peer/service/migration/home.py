@@ -1,86 +1,77 @@
-"""Migrate a home of version 0.6, when a command or the Python API first uses it (FORMAT-2).
+"""Migrate a home of an earlier release, when a command or the Python API first uses it (FORMAT-2).
 
-1. Lock and check every peer, including agents and the identities of links.
-2. Back up each database, and convert it in one transaction that reads no other. Commit only after
-   all have succeeded.
-3. Take the steps that need several databases, or that change a file. Each can be repeated.
+1. Lock every peer, including agents and the identities of links.
+2. Take each database through the chain of steps, in one transaction. Once all have succeeded, back
+   them up and commit. A machine commits after its agents and its copies of other agents.
+3. Write the changed files, and rebuild the derived values. All of this can be repeated.
 4. Write each `identity.json`, which marks its peer as migrated.
 
-After a kill, the next command skips the committed databases. Keys, settings, jobs and the shared
-folder are never changed, and in an agent's directory only `agent.toml` is.
+A step may read the other databases of a machine, and needs them in its own format. So after a kill
+between the commits, the agents return to their backups, and the machine begins again. Keys, jobs
+and the shared folder are never changed, and in an agent's directory only `agent.toml` is.
 """
 
 from __future__ import annotations
 
 import os
 import sqlite3
-from contextlib import ExitStack, closing
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from functools import cache
 from pathlib import Path
 
-from peer.agents.definition.directory import DEFINITION_FILE
-from peer.agents.replication.copies import (
-    MALFORMED_ROW_ERRORS,
-    MalformedCopyError,
-    list_copy_folders,
-    load_description,
-    view_database,
-)
+from peer.agents.replication.copies import MALFORMED_ROW_ERRORS, list_copy_folders
 from peer.home import lock
-from peer.home.agent_facts import find_host_folder, is_agent_home
-from peer.home.config.settings import SETTINGS_FILE
-from peer.home.local_peer import LocalPeer, open_peer
-from peer.home.storage import Home, paths, state_keys
-from peer.service.migration import approvals, definitions, report
-from peer.service.migration.tables import OldDatabase, convert_rows
-from peer.service.migration.turns import convert_turns
-from peer.service.scheduling.service import wait_until
+from peer.home.agent_facts import find_host_folder
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.storage import paths
+from peer.home.storage.database import BUSY_TIMEOUT_S, SCHEMA_VERSION, classify_error
+from peer.service.migration import backups, derived, files, report, schema
+from peer.service.migration.old_work import lock_peer
+from peer.service.migration.steps import STEPS, Step
+from peer.service.migration.steps.stored_peer import ObstacleError, StoredPeer, System
+from peer.service.scheduling.install import list_jobs
 from soma_protocol.errors import DamagedHomeError, HomeError, HumanNeededError
 
-_STOP_TIMEOUT_MS = 10_000  # The old service stops by itself once its installation is replaced.
-# The locks of the old processes that end by themselves, by the work that each stands for.
-_OLD_LOCKS = {
-    "lock": "a tick",
-    "run.lock": "the service",
-    "turn.lock": "a turn",
-    "calls.lock": "an approved call",
-    "check-*.lock": "a routine's check",
-    "copies.lock": "an exchange of copies",
-    "notify.lock": "a notification",
-    "forge.lock": "a poll of a forge",
-    "tasks/*/attempt.lock": "a task",  # An idle worker is ignored, since it may wait for an hour.
-    "merge*.lock": "a merge",
-}
+# Another machine has written a copy, so a malformed one must not block the upgrade.
+_COPY_ERRORS = (HomeError, sqlite3.IntegrityError, *MALFORMED_ROW_ERRORS)
 
 
-def migrate_home(home: str) -> list[str]:
-    """Migrate the peers that version 0.6 has left in a home, and return a report on each host.
+def migrate_home(
+    home: str, *, final_home: str | None = None, directories: Mapping[str, str] | None = None
+) -> list[str]:
+    """Migrate the peers that earlier releases have left in a home, and report on each machine.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        final_home: For a home that is being restored, its later place.
+        directories: For such a home, the place of each agent's directory, by the name of its
+            identity directory.
 
     Raises:
-        HumanNeededError: Version 0.6 is still at work, or the user must first act with a release.
-        HomeError: The home cannot be written, or has the format of no earlier release.
+        HumanNeededError: The earlier version is still at work, or the user must first act with it.
+        HomeError: The home cannot be written, or has the format of no release.
     """
-    for number, steps in ((1, "0.5.0 and then 0.6.0"), (2, "0.6.0")):
-        if paths.list_outdated_peers(home, formats=(number,)):
-            raise HumanNeededError(
-                f"the home {home} is from version 0.{number + 3}, and was left unchanged",
-                f"install {steps} first, run `peer setup` after each installation, and then "
-                "install this version again",
-            )
     try:
         with lock.wait_for_lock(home, lock.SETUP_LOCK, lambda: None), ExitStack() as locks:
             folders = paths.list_outdated_peers(home)  # Another command may have been faster.
-            folders.sort(key=lambda folder: not find_host_folder(folder))  # Hosts come last.
+            folders.sort(key=lambda folder: not find_host_folder(folder))  # Machines come last.
             used = [each for each in folders if Path(each, paths.DATABASE_FILE).exists()]
-            _migrate_databases(used, locks)
-            reports = [*filter(None, map(_finish_peer, used))]
+            _convert_databases(home, used, locks)
+            for folder in used:
+                directory = None if directories is None else directories.get(Path(folder).name, "")
+                files.write_files(folder, directory)
+                derived.rebuild_derived(folder)
+            reports = [report.publish_report(folder, final_home or home) for folder in used]
             for folder in folders:
                 identity = paths.encode_identity(paths.read_identity(folder))
                 paths.write_private(os.path.join(folder, "identity.json"), identity)
-            return reports
+            return [*filter(None, reports)]
     except DamagedHomeError as error:
         raise HumanNeededError(
             f"the home cannot be upgraded, because {error.problem}",
-            "install 0.6.0, run `peer member repair` with it, and then install this version again",
+            "run `peer member repair` with the version that wrote it, and then install this one "
+            f"again; the releases are the commits {', '.join(map(_name_release, STEPS))}",
         ) from error
     except OSError as error:
         raise _explain_stop(home, paths.make_write_error(error.filename or home, error)) from error
@@ -88,123 +79,161 @@ def migrate_home(home: str) -> list[str]:
         raise _explain_stop(home, error) from error
 
 
+def _name_release(step: Step) -> str:
+    return f"{step.commit} ({step.release})"
+
+
 def _explain_stop(home: str, error: HomeError) -> HomeError:
     """Return an error with the way back, if there is a backup by now."""
-    guides = sorted(Path(home).glob(f"peers/*/{report.BACKUP_FOLDER}/{report.WAY_BACK_FILE}"))
     steps = [error.remedy, "the next command then finishes the upgrade"]
-    steps += [f"to go back to 0.6 instead, see {guide}" for guide in guides[:1]]
+    if guide := backups.find_way_back(home):
+        steps.append(f"to go back instead, see {guide}")
     return HomeError(error.problem, "; ".join(filter(None, steps)))
 
 
-def _open_database(folder: str) -> closing[OldDatabase]:
-    return closing(OldDatabase(os.path.join(folder, paths.DATABASE_FILE)))
+@contextmanager
+def _translate_errors(peer: StoredPeer) -> Iterator[None]:
+    """Raise `HomeError` for a fault of a peer's disk or database."""
+    try:
+        yield
+    except sqlite3.IntegrityError:
+        raise
+    except sqlite3.DatabaseError as error:
+        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)
+        raise classify_error(str(peer.folder / paths.DATABASE_FILE), str(error), code) from error
 
 
-def _open_peer(folder: str, home: Home | None = None) -> LocalPeer:
-    return open_peer(folder, paths.read_identity(folder), home=home, defer_key=True)
-
-
-def _migrate_databases(folders: list[str], locks: ExitStack) -> None:
+def _convert_databases(home: str, folders: Sequence[str], locks: ExitStack) -> None:
     """Check, back up and convert the old databases, while no other process can write them."""
-    with ExitStack() as stack:
-        databases = {folder: stack.enter_context(_open_database(folder)) for folder in folders}
-        databases = {folder: db for folder, db in databases.items() if db.needs_conversion()}
-        for folder in databases:
-            _lock_peer(folder, locks)
-        for folder, db in databases.items():
-            stack.enter_context(db.transaction())
-            _save_backup(folder, Home(db))
-        for folder, db in databases.items():
-            lasting_ids = db.convert_schema()
-            old_rights = definitions.convert_config(home := Home(db), lasting_ids)
-            peer = _open_peer(folder, home)
-            convert_rows(peer)
-            if is_agent_home(home):
-                _convert_agent(peer, peer, old_rights, lasting_ids)
+    with ExitStack() as connections:  # Closing a connection rolls its transaction back.
+        peers = [*_open_peers(home, folders, connections)]
+        first_steps = {peer: _find_first_step(peer) for peer in peers}
+        for peer in peers:
+            if not first_steps[peer] and peer.host and first_steps[peer.host]:
+                with _translate_errors(peer):
+                    backups.restore_database(peer)
+                first_steps[peer] = _find_first_step(peer)
+        old_peers = {peer: step for peer, step in first_steps.items() if step}
+        for peer, step in old_peers.items():
+            lock_peer(str(peer.folder), step.release, locks)
+        old_peers |= _open_copies([*old_peers], connections)
+        malformed = _take_steps(old_peers)
+        for peer, step in old_peers.items():
+            with _isolate_failure(peer, malformed):
+                backups.save_backup(peer, step)
+        for peer in sorted(old_peers, key=lambda peer: peer.host is None):
+            if peer in malformed:  # Its machine sends it again.
+                peer.db.close()
+                paths.delete_database(str(peer.folder / paths.DATABASE_FILE))
+                continue
+            with _translate_errors(peer):
+                peer.db.execute("COMMIT")
 
 
-def _convert_agent(
-    agent: LocalPeer, observer: LocalPeer, old_rights: set[str], lasting_ids: list[str]
-) -> None:
-    """Convert an agent or a copy. `observer` has the heartbeats of the other agents."""
-    convert_turns(agent)
-    changes = definitions.keep_rights(agent, observer, lasting_ids, has_rights=bool(old_rights))
-    approvals.convert_sender_decisions(agent, old_rights)
-    agent.home.state.put(state_keys.UPGRADE_REPORT, "\n".join(changes))
+def _open_peers(home: str, folders: Sequence[str], connections: ExitStack) -> Iterator[StoredPeer]:
+    list_commands = cache(lambda: [job.command for job in list_jobs() if job.belongs_to(home)])
+    system = System(SystemClock().wall_ms(), SystemEntropy().random_bytes, list_commands)
+    peers = {}
+    for folder in folders:
+        identity, db = paths.read_identity(folder), _connect(folder, connections)
+        peers[folder] = StoredPeer(db, Path(folder), identity.name, identity.cluster, system)
+    for folder, peer in peers.items():
+        peer.host = peers.get(find_host_folder(folder) or "")
+        yield peer
 
 
-def _lock_peer(folder: str, locks: ExitStack) -> None:
-    """Wait for the work of version 0.6, and keep it from starting more until `locks` closes."""
-    for pattern, work in _OLD_LOCKS.items():
-        for path in sorted(Path(folder).glob(pattern)):
-            if "*" in pattern and not lock.is_held(str(path.parent), path.name):
-                continue  # There can be too many of these to keep them open.
-            if not _take_lock(str(path.parent), path.name, locks):
-                raise HumanNeededError(
-                    f"version 0.6 is still running {work} for {paths.read_identity(folder).name}, "
-                    "so the home cannot be upgraded yet",
-                    f"try again when that has ended, or end the process that holds {path}",
-                )
+def _open_copies(hosts: Sequence[StoredPeer], connections: ExitStack) -> dict[StoredPeer, Step]:
+    """Return the machines' old copies of agents. A copy may be all that is left of an agent."""
+    copies = {}
+    for host in hosts:
+        for folder in map(Path, list_copy_folders(str(host.folder))):
+            if not (folder / paths.DATABASE_FILE).exists():
+                continue
+            db = _connect(str(folder), connections)
+            copy = StoredPeer(
+                db, folder, folder.name, host.cluster, host.system, is_copy=True, host=host
+            )
+            try:
+                if step := _find_first_step(copy):
+                    copies[copy] = step
+            except DamagedHomeError:
+                db.close()
+                paths.delete_database(str(folder / paths.DATABASE_FILE))
+    return copies
 
 
-def _take_lock(folder: str, name: str, locks: ExitStack) -> bool:
-    wait_until(lambda: not lock.is_held(folder, name), _STOP_TIMEOUT_MS)
-    return locks.enter_context(lock.hold_lock(folder, name))
-
-
-def _save_backup(folder: str, home: Home) -> None:
-    """Copy the files of a peer or a copy that version 0.6 may no longer be able to read."""
-    backup = Path(folder, report.BACKUP_FOLDER)
-    paths.make_private_folder(str(backup))
-    paths.write_private(str(backup / report.WAY_BACK_FILE), report.WAY_BACK.encode())
-    if (identity := Path(folder, "identity.json")).exists():
-        settings = Path(folder, SETTINGS_FILE)
-        for file in (identity, settings):
-            content = file.read_bytes() if file.exists() else b""
-            paths.write_private(str(backup / file.name), content)
-    if definition := home.state.get(state_keys.AGENT_DEFINITION):
-        paths.write_private(str(backup / DEFINITION_FILE), definition)
-    copy = str(backup / f"{paths.DATABASE_FILE}.new")
-    paths.delete_database(copy)
-    paths.make_private_file(copy)
+def _connect(folder: str, connections: ExitStack) -> sqlite3.Connection:
+    path = os.path.join(folder, paths.DATABASE_FILE)
     try:
-        with (
-            closing(sqlite3.connect(home.db.path)) as source,
-            closing(sqlite3.connect(copy)) as target,
-        ):
-            target.execute("PRAGMA fullfsync = ON")
-            source.backup(target)
-        paths.replace_durably(copy, str(backup / paths.DATABASE_FILE))
-    finally:
-        paths.delete_database(copy)  # A part of it may have filled the disk.
+        db = sqlite3.connect(path, timeout=BUSY_TIMEOUT_S, isolation_level=None)
+    except sqlite3.DatabaseError as error:
+        raise classify_error(path, str(error), error.sqlite_errorcode) from error
+    db.row_factory = sqlite3.Row
+    return connections.enter_context(closing(db))
 
 
-def _finish_peer(folder: str) -> str:
-    """Take the steps that follow the commits, and return the report if the peer is a host."""
-    peer = _open_peer(folder)
-    with closing(peer.home):
-        if is_agent_home(peer.home):
-            definitions.update_files(peer, Path(folder, report.BACKUP_FOLDER, DEFINITION_FILE))
-        if find_host_folder(folder) or peer.identity.for_link:
-            return ""
-        for copy_folder in list_copy_folders(folder):
-            _migrate_copy(peer, copy_folder)
-        approvals.convert_host_approvals(peer)
-        return report.publish_report(peer)
+def _find_first_step(peer: StoredPeer) -> Step | None:
+    """Return the step that a database needs next, or None if it has the current format."""
+    path = peer.folder / paths.DATABASE_FILE
+    with _translate_errors(peer):
+        for pragma in ("secure_delete = ON", "fullfsync = ON", "synchronous = FULL"):
+            peer.db.execute(f"PRAGMA {pragma}")  # An erasure would miss a dropped table's text.
+        (version,) = peer.db.execute("PRAGMA user_version").fetchone()
+    step = next((step for step in STEPS if step.schema_version == version), None)
+    if version == 0:
+        raise DamagedHomeError(f"{path} is empty")
+    if step is None and version != SCHEMA_VERSION:
+        raise HomeError(
+            f"{path} is from an unreleased or newer version, and was left unchanged",
+            "use the version that wrote it, or move the home away and run `peer setup`",
+        )
+    return step
 
 
-def _migrate_copy(host: LocalPeer, folder: str) -> None:
-    """Convert a copy, which may be all that is left of an agent."""
+def _take_steps(first_steps: Mapping[StoredPeer, Step]) -> set[StoredPeer]:
+    """Convert all peers in open transactions, and return the copies that are malformed."""
+    malformed: set[StoredPeer] = set()
+    hosts = {peer: peer.host for peer in first_steps}
+    triggers = {}
+    for peer in first_steps:
+        with _isolate_failure(peer, malformed):
+            peer.db.execute("BEGIN IMMEDIATE")
+            files.read_files(peer)
+            triggers[peer] = schema.drop_triggers(peer.db)
+    for step in STEPS:
+        peers = [
+            peer
+            for peer, first in first_steps.items()
+            if first.schema_version <= step.schema_version
+        ]
+        for peer in peers:
+            peer.host = hosts[peer] if hosts[peer] in peers else None
+            peer.agents = [each for each in peers if hosts[each] is peer and not each.is_copy]
+        for phase in step.phases:
+            for peer in (peer for peer in peers if peer not in malformed):
+                try:
+                    with _isolate_failure(peer, malformed):
+                        phase(peer)
+                except ObstacleError as error:
+                    raise HumanNeededError(
+                        f"{peer.name} cannot be upgraded yet, and its home was left unchanged",
+                        f"install the commit {_name_release(step)} again, and with it {error}",
+                    ) from error
+    for peer in (peer for peer in first_steps if peer not in malformed):
+        with _isolate_failure(peer, malformed):
+            schema.apply_current_schema(peer.db, triggers[peer])
+            files.store_changes(peer, first_steps[peer].release)
+    return malformed
+
+
+@contextmanager
+def _isolate_failure(peer: StoredPeer, malformed: set[StoredPeer]) -> Iterator[None]:
+    """Add a copy to `malformed` if its content fails the block. Any other failure is raised."""
     try:
-        with _open_database(folder) as db, db.transaction():
-            if not db.needs_conversion():
-                return
-            _save_backup(folder, home := Home(db))
-            lasting_ids = db.convert_schema()
-            old_rights = definitions.convert_config(home, lasting_ids)
-            if copy := load_description(home):
-                with view_database(host, copy, home) as agent:
-                    _convert_agent(agent, host, old_rights, lasting_ids)
-    except (DamagedHomeError, MalformedCopyError, sqlite3.IntegrityError, *MALFORMED_ROW_ERRORS):
-        # Another machine has written it, and must not block the upgrade. It sends the copy again.
-        paths.delete_database(os.path.join(folder, paths.DATABASE_FILE))
+        with _translate_errors(peer):
+            yield
+    except _COPY_ERRORS as error:
+        is_disk_fault = isinstance(error, HomeError) and not isinstance(error, DamagedHomeError)
+        if is_disk_fault or not peer.is_copy:
+            raise
+        malformed.add(peer)

@@ -15,8 +15,8 @@ from tests.conftest import PACKAGES
 from tests.support.bots.telegram import TelegramServer
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until
-from tests.support.previous_release import SUBJECT, ReleasedCli, export_commit
 from tests.support.processes import list_tagged_processes, read_arguments
+from tests.support.releases.programs import ReleasedCli, export_release
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
@@ -41,7 +41,7 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 
 @pytest.fixture
 def peer(tmp_path: Path, tools: FakeSchedulerTools) -> Iterator[ReleasedCli]:
-    export_commit(SUBJECT, tmp_path / "checkout")
+    export_release("0.6", tmp_path / "checkout")
     variables = tools.environment | {"LOGNAME": "kay"}
     variables["PATH"] += os.pathsep + os.path.dirname(require_program("sleep"))
     (tools.base / "account/.claude").mkdir(parents=True)

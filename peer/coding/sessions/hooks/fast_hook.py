@@ -168,7 +168,7 @@ def _find_peer_folder(home: str, address: str) -> str:
 
 def _open_database(folder: str) -> sqlite3.Connection:
     with open(os.path.join(folder, "identity.json"), "rb") as file:
-        if b'"format":4,' not in file.read():  # IDENTITY_FORMAT, without its costly import.
+        if b'"format":5,' not in file.read():  # IDENTITY_FORMAT, without its costly import.
             raise ValueError("the database of an old home must not be opened")
     path = os.path.join(folder, "home.db")
     os.stat(path)  # SQLite would create a missing file.

@@ -40,7 +40,8 @@ EXIT_HUMAN_NEEDED = 6
     examples=["peer tick", "peer tick --as core --json", "peer tick --all"],
 )
 @click.option("--all", "all_peers", is_flag=True, help="Sync every peer of this home in turn")
-@click.option("--scheduled", "is_background", is_flag=True, hidden=True)
+# The job that version 0.4 has installed passes `--spread`, and may be the first to open its home.
+@click.option("--scheduled", "--spread", "is_background", is_flag=True, hidden=True)
 def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> None:
     """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 

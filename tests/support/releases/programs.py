@@ -1,4 +1,4 @@
-"""Run the real release 0.6.0, from this repository's history."""
+"""Run a real release, from this repository's history."""
 
 from __future__ import annotations
 
@@ -15,7 +15,13 @@ from tests.support.peer_cli import ROOT, Argument, PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import list_tagged_processes, read_arguments
 
-SUBJECT = "docs: record the last run of all checks"
+# Unlike its hash, the subject of a release's commit survives a rewrite of the history.
+SUBJECTS = {
+    "0.4": "docs: record the full CI run and the last benchmarks of 0.4.0",
+    "0.5": "docs: record the final checks of 0.5.0",
+    "0.6": "docs: record the last run of all checks",
+    "0.7": "docs: record the service's memory and the last checks under Python 3.14",
+}
 ANY_PEER = {"PEER_NAME": ""}
 
 
@@ -27,15 +33,17 @@ class ReleasedCli(PeerCli):
     source: Path = Path()
 
     def build_argv(self, *args: Argument) -> list[Argument]:
-        launcher = self.source / "peer/kernel/base/launcher.py"
+        [launcher] = [
+            path
+            for name in ("kernel/base", "core")
+            if (path := self.source / "peer" / name / "launcher.py").exists()
+        ]
         return [sys.executable, "-EP", str(launcher), "peer", *args]
 
 
-def export_commit(subject: str, target: Path) -> None:
-    """Extract a commit's packages into a directory. Only a copy without git skips the test.
-
-    Unlike its hash, a commit's subject survives a rewrite of the history.
-    """
+def export_release(release: str, target: Path) -> None:
+    """Extract a release's packages into a directory. Only a copy without git skips the test."""
+    subject = SUBJECTS[release]
     if not (ROOT / ".git").exists():
         pytest.skip("needs the repository's history")
     search = ["git", "log", "--format=%H", f"--grep=^{subject}$"]

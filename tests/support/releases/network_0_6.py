@@ -7,12 +7,9 @@ end. The sandboxed `reader`, `scout` and `vault` never take a turn.
 
 from __future__ import annotations
 
-from typing import Any
-
-from tests.support.bots.telegram import TelegramServer
 from tests.support.peer_cli import PeerCli
-from tests.support.previous_release import settle
-from tests.support.servers.json_server import Json, Response
+from tests.support.releases.machines import Machines, connect_chat, count_calls, find_approval
+from tests.support.releases.programs import settle
 
 # Both versions run this. A message is a word that says what to do, and perhaps a path to call.
 CLERK = """\
@@ -56,34 +53,19 @@ text = "the slot"
 watch = "inbox"
 text = "the files"
 """
-FAKE_CLAUDE = """\
-#!/bin/sh
-case "$*" in *--version*) echo 2.1.200; exit ;; auth*) echo '{"loggedIn":true}'; exit ;; esac
-"""
 
 
-def respond_as_shop(request: Json) -> Response:
-    """Answer with the path, but give no valid reply to `/lost`."""
-    return 0 if request["path"] == "/lost" else 200, request["path"]
-
-
-def find_approval(cli: PeerCli, text: str, *options: str) -> Any:
-    """Return the only listed approval that has a text."""
-    listed = cli("approve", "--json", *options).json
-    [row] = [row for row in listed if text in f"{row['summary']} {row['text']}"]
-    return row
-
-
-def write_network(laptop: PeerCli, server: PeerCli, telegram: TelegramServer, url: str) -> None:
-    """Create the network, whose agents call the service at `url`."""
+def write_network(machines: Machines) -> None:
+    """Create the network, whose agents call the shop."""
+    laptop, server, url = machines.old_laptop, machines.old_server, machines.shop_url
+    # The sandboxed agents take no turn, so they can be added on a machine without a sandbox.
+    with (laptop.source / "peer/extensions/engines/turns/definition.py").open("a") as file:
+        file.write("find_sandbox_problem = lambda host: None\n")
     share = str(laptop.share)
     laptop("init", share, "--cluster", "lab", "--no-passphrase", "--every", "never")
     code = laptop("member", "invite", "core", "--mine", "--json").json["code"]
     server("join", share, "--code", code, "--every", "never")
-    (token := laptop.base / "token").write_text(telegram.account.token)
-    token.chmod(0o600)
-    with (laptop.get_peer_dir("kay") / "settings.toml").open("a") as file:
-        file.write(f'[telegram]\nchat = "7"\ntoken = "{token}"\nurl = "{telegram.account.url}"\n')
+    connect_chat(machines)
     settle(laptop)
     _add_agents(laptop, server, url)
     questions = ("post /refunds", "post /refunds", "post /credits", "post /lost")
@@ -105,6 +87,8 @@ def write_network(laptop: PeerCli, server: PeerCli, telegram: TelegramServer, ur
     server("approve", find_approval(server, "/credits")["id"])
     settle(server)
     settle(laptop)
+    sent_paths = ["/lost", "/notes?draft=1", "/tags?name=*", "/logs"]
+    assert count_calls(machines) == dict.fromkeys(sent_paths, 1)
 
 
 def _add_agents(laptop: PeerCli, server: PeerCli, url: str) -> None:

@@ -2,151 +2,65 @@
 
 from __future__ import annotations
 
-import itertools
-import os
 import shutil
-import signal
 import sqlite3
-import sys
 import tomllib
-from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
-from multiprocessing import get_context
+from contextlib import closing
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 
 from peer.home import lock
-from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.local_peer import open_peer
-from peer.home.storage.database import SCHEMA_VERSION, Database
-from peer.home.storage.paths import list_outdated_peers, read_identity
+from peer.home.storage.database import SCHEMA_VERSION
+from peer.home.storage.paths import read_identity
 from peer.service.migration import home as migration
-from peer.service.migration.report import BACKUP_FOLDER, WAY_BACK_FILE
+from peer.service.migration import old_work
+from peer.service.migration.backups import WAY_BACK_FILE
 from peer.trust.approvals.kinds import build_approval, hash_content
 from soma_protocol.errors import HomeError, HumanNeededError
 from tests.conftest import PACKAGES
-from tests.support.bots.telegram import TelegramServer
-from tests.support.peer_cli import ROOT, PeerCli
-from tests.support.previous_release import (
-    SUBJECT,
-    ReleasedCli,
-    export_commit,
-    settle,
-    wait_for_processes,
-)
-from tests.support.released_network import (
-    FAKE_CLAUDE,
+from tests.support.peer_cli import ROOT
+from tests.support.releases.machines import (
+    Machines,
+    check_kills,
+    check_schemas,
+    check_steward_backup,
+    count_calls,
     find_approval,
-    respond_as_shop,
-    write_network,
+    list_actions,
+    list_texts,
+    query,
+    read_files,
+    reset_machines,
+    write_machines,
 )
-from tests.support.scheduler_tools import FakeSchedulerTools
-from tests.support.servers.json_server import Json, serve_json
+from tests.support.releases.network_0_6 import write_network
+from tests.support.releases.programs import ReleasedCli, settle
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix, pytest.mark.timeout(900)]
-
-
-class Machines(NamedTuple):
-    """The two machines of `write_network`, each with the commands of both versions."""
-
-    old_laptop: ReleasedCli
-    old_server: ReleasedCli
-    laptop: PeerCli
-    server: PeerCli
-    telegram: TelegramServer
-    calls: list[Json]
+BACKUP_FOLDER = "backup-0.6"
 
 
 @pytest.fixture(scope="module")
 def written(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    base = tmp_path_factory.mktemp("release")
-    export_commit(SUBJECT, base / "source")
-    # The sandboxed agents take no turn, so they can be added on a machine without a sandbox.
-    with (base / "source/peer/extensions/engines/turns/definition.py").open("a") as file:
-        file.write("find_sandbox_problem = lambda host: None\n")
-    tools = FakeSchedulerTools(base / "live" / "tools")
-    tools.set_error("systemctl", "no systemd")
-    (tools.base / "bin/claude").write_text(FAKE_CLAUDE)
-    (tools.base / "bin/claude").chmod(0o755)
-    env = tools.environment | {"PATH": f"{tools.base / 'bin'}:{os.environ['PATH']}"}
-    old, new = [], []
-    for name in ("kay", "core"):
-        (directory := base / "live" / name).mkdir()
-        old.append(ReleasedCli(directory, env | {"PEER_NAME": name}, source=base / "source"))
-        # Forked processes could not be found by their arguments.
-        new.append(PeerCli(directory, env | {"PEER_NAME": name}, warm=False))
-    with TelegramServer() as telegram, serve_json(respond_as_shop) as (url, calls):
-        with ExitStack() as locks:  # A service would decide the order of events.
-            for cli in old:
-                cli.home.mkdir(0o700)
-                locks.enter_context(lock.try_acquire(str(cli.home), lock.SERVICE_LOCK))
-            write_network(old[0], old[1], telegram, url)
-        sent = Counter(call["path"] for call in calls)
-        assert sent == dict.fromkeys(["/lost", "/notes?draft=1", "/tags?name=*", "/logs"], 1)
-        shutil.copytree(base / "live", base / "saved", symlinks=True)
-        yield Machines(old[0], old[1], new[0], new[1], telegram, calls)
-    shutil.rmtree(base)
+    with write_machines(tmp_path_factory.mktemp("release"), "0.6", write_network) as machines:
+        yield machines
 
 
 @pytest.fixture
 def machines(written: Machines) -> Iterator[Machines]:
-    """Restore all files in place, because homes and jobs contain absolute paths."""
-    base = written.laptop.base.parent
-    shutil.rmtree(base)
-    shutil.copytree(base.with_name("saved"), base, symlinks=True)
-    written.telegram.messages.clear()
-    written.calls.clear()
-    yield written
-    wait_for_processes(written.laptop)
-    wait_for_processes(written.server)
-
-
-def query(folder: Path, sql: str) -> list[Any]:
-    with closing(sqlite3.connect(folder / "home.db", isolation_level=None)) as db:
-        return db.execute(sql).fetchall()
-
-
-def read_files(directory: Path) -> dict[str, object]:
-    """Return the content of all files but locks and temporary ones, and the rows of databases."""
-    files: dict[str, object] = {}
-    for path in list(directory.rglob("*")):
-        name = str(path.relative_to(directory))
-        if path.name == "home.db":
-            with closing(sqlite3.connect(path)) as db:
-                for (table,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"):
-                    files[f"{name}/{table}"] = db.execute(f"SELECT * FROM {table}").fetchall()
-        elif path.is_file() and not name.endswith(("lock", "-wal", "-shm", ".new", "reserve")):
-            files[name] = path.read_bytes()
-    return files
-
-
-def list_texts(cli: PeerCli) -> Counter[str]:
-    return Counter(message["text"] for message in cli("inbox", "--all", "--json").json)
-
-
-def list_actions(cli: PeerCli, kind: str) -> list[Any]:
-    return [item for item in cli("status", "--json").json["action_items"] if item["kind"] == kind]
-
-
-def count_calls(machines: Machines) -> Counter[str]:
-    return Counter(call["path"] for call in machines.calls)
+    with reset_machines(written):
+        yield written
 
 
 def test_every_database_gets_the_schema_of_a_new_one_and_a_private_backup(
     machines: Machines,
 ) -> None:
     """FORMAT-2. The laptop has the copies."""
-    sql = (
-        "SELECT name, replace(replace(sql, ' ', ''), char(10), '') FROM sqlite_master"
-        " WHERE name NOT GLOB 'track_*' AND name NOT GLOB '*memory_*'"
-        " AND name NOT GLOB '*knowledge_fts*' ORDER BY name"  # These are created on demand.
-    )
     triggers = "SELECT name FROM sqlite_master WHERE type = 'trigger'"
-    with closing(Database(":memory:")) as new:
-        schema = new.read(sql)
     for cli in (machines.laptop, machines.server):
         folders = {path.parent: query(path.parent, triggers) for path in cli.home.rglob("home.db")}
         before = read_files(cli.base)
@@ -154,10 +68,10 @@ def test_every_database_gets_the_schema_of_a_new_one_and_a_private_backup(
         after = read_files(cli.base)
         changed = {name for name in before if before[name] != after.get(name)}
         names = {Path(name).name for name in changed if "home.db" not in name}
-        assert names <= {"identity.json", "agent.toml"}
+        assert names <= {"identity.json", "agent.toml", "definition.spare"}
+        check_schemas(cli)
         assert len(folders) == 6
         for folder, old_triggers in folders.items():
-            assert query(folder, sql) == schema
             assert {*query(folder, triggers)} >= {*old_triggers}
             backup = folder / BACKUP_FOLDER
             assert not any(path.stat().st_mode & 0o077 for path in (backup, *backup.iterdir()))
@@ -440,7 +354,7 @@ def test_running_work_postpones_the_migration(
     machines: Machines, monkeypatch: pytest.MonkeyPatch, name: str, file: str
 ) -> None:
     """FORMAT-30."""
-    monkeypatch.setattr(migration, "_STOP_TIMEOUT_MS", 0)
+    monkeypatch.setattr(old_work, "_STOP_TIMEOUT_MS", 0)
     server = machines.server
     (server.get_peer_dir(name) / file).parent.mkdir(parents=True, exist_ok=True)
     before = read_files(server.home)
@@ -484,37 +398,22 @@ def test_full_disk_at_the_last_peer_leaves_all_peers_old(
     before = read_files(home)
     with monkeypatch.context() as patch:
         patch.setattr(sqlite3, "connect", connect_without_room)
-        with pytest.raises(HomeError) as raised:
+        with pytest.raises(HomeError):
             migration.migrate_home(str(home))
+    assert read_files(home) == before
+    (blocker := machines.server.get_peer_dir("core") / "upgrade.txt").mkdir()
+    with pytest.raises(HomeError) as raised:
+        migration.migrate_home(str(home))
     assert Path(raised.value.remedy.split()[-1]).name == WAY_BACK_FILE
-    assert before.items() <= read_files(home).items()
+    blocker.rmdir()
     assert migration.migrate_home(str(home))
-
-
-def migrate_until_killed(home: str, last_step: int) -> None:
-    """Die before a numbered step: the renaming of a file, a commit, or the copying of calls."""
-    steps, connect = itertools.count(), sqlite3.connect
-
-    def count_step(name: str, *_: object) -> None:
-        is_step = name.startswith(("os.rename", "COMMIT", "INSERT INTO call "))
-        if is_step and next(steps) == last_step:
-            os.kill(os.getpid(), signal.SIGKILL)
-
-    def connect_traced(path: str, **options: Any) -> Any:
-        db = connect(path, **options)
-        db.set_trace_callback(count_step)
-        return db
-
-    pytest.MonkeyPatch().setattr(sqlite3, "connect", connect_traced)
-    sys.addaudithook(count_step)
-    migration.migrate_home(home)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.parametrize(
     ("name", "stride"),
     [
-        ("server", 5),
+        ("server", 7),
         *(pytest.param(name, 1, marks=pytest.mark.slow) for name in ("server", "laptop")),
     ],
 )
@@ -522,35 +421,11 @@ def test_kill_at_each_step_gives_the_same_files(
     machines: Machines, monkeypatch: pytest.MonkeyPatch, name: str, stride: int
 ) -> None:
     """FORMAT-2. A host and one agent or copy suffice for a kill between their commits."""
-    now_ms = SystemClock().wall_ms()
-    monkeypatch.setattr(SystemClock, "wall_ms", lambda self: now_ms)
-    monkeypatch.setattr(SystemEntropy, "random_bytes", lambda self, count: bytes(count))
     cli = getattr(machines, name)
-    original = cli.base.with_name("original")
     for agent in ("books", "reader", "scout", "vault"):
         for folder in [*cli.home.glob(f"peers/{agent}.*"), *cli.home.glob(f"*/*/copies/{agent}")]:
             shutil.rmtree(folder)
-    shutil.copytree(cli.base, original)
-
-    def read_result() -> dict[str, object]:
-        migration.migrate_home(str(cli.home))
-        for folder in cli.home.glob("peers/*/"):  # It only has to grow.
-            query(folder, "DELETE FROM key_value WHERE name = 'rules_version'")
-        return read_files(cli.base)
-
-    expected = read_result()
-    for step in itertools.count(0, stride):
-        shutil.rmtree(cli.base)
-        shutil.copytree(original, cli.base)
-        child = get_context("fork").Process(target=migrate_until_killed, args=(str(cli.home), step))
-        child.start()
-        child.join()
-        if child.exitcode == 0:
-            break
-        assert child.exitcode == -signal.SIGKILL
-        assert list_outdated_peers(str(cli.home))
-        assert read_result() == expected, step
-    assert step > 12
+    check_kills(cli, monkeypatch, stride)
 
 
 @pytest.mark.slow
@@ -574,3 +449,9 @@ def test_backup_leads_back_to_the_release_and_forward_again(machines: Machines) 
         settle(cli)
         cli("tick")
         assert f"got {text}" in list_texts(cli)
+
+
+@pytest.mark.slow
+def test_stewards_backup_signs_on_a_new_machine(machines: Machines) -> None:
+    """FORMAT-2."""
+    check_steward_backup(machines)

@@ -1,0 +1,1 @@
+"""The real releases from this repository's history, and the networks that each of them writes."""
