@@ -101,11 +101,11 @@ def test_link_keeps_its_knowledge_rosters_and_budget(machines: Machines) -> None
     assert (new["id"], new["unverified"]) == (old["id"], False)
     kay = laptop.get_peer_dir("kay")
     assert query(kay, "SELECT source, count FROM forward_count") == [("plant.lab", 1)]
+    assert query(kay, "SELECT value FROM key_value WHERE name GLOB 'remote_member_c*'") == [(2,)]
     laptop("knowledge", "add", "Pumps need oil.", "--everywhere", "--as", "pia")
     settle(laptop)
     settle(laptop)
     assert any(hit["words"] for hit in laptop(*search, "pumps").json["hits"])
-    assert query(kay, "SELECT value FROM key_value WHERE name GLOB 'remote_member_c*'") == [(2,)]
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ from pathlib import Path
 from peer.service.migration.steps.encodings import encode_base32, encode_json
 from peer.service.migration.steps.from_0_5.agents import convert_agent, convert_tasks
 from peer.service.migration.steps.from_0_5.notifications import convert_notifications
-from peer.service.migration.steps.stored_peer import StoredPeer
+from peer.service.migration.steps.stored_peer import Json, StoredPeer
 
 _PROOF_DIGEST_BYTES = 20
 
@@ -31,13 +31,23 @@ def _convert_tables(peer: StoredPeer) -> None:
 def _split_roster_chains(peer: StoredPeer) -> None:
     """Store each proof of a remote cluster's roster once, under its digest."""
     for cluster, chain in peer.list_states("remote_roster:").items():
-        digests = []
-        for proof in json.loads(chain)["clusters"]:
+        digests, proofs = [], json.loads(chain)["clusters"]
+        for proof in proofs:
             data = encode_json(proof).encode()
             digest = blake2b(data, digest_size=32).digest()[:_PROOF_DIGEST_BYTES]
             digests.append(encode_base32(digest))
             peer.put_state(f"roster_proof:{digests[-1]}", zlib.compress(data))
         peer.put_state(f"remote_roster:{cluster}", " ".join(digests))
+        if cluster.endswith(f".{peer.cluster}") and proofs:
+            peer.put_state(f"remote_member_count:{cluster}", _count_members(proofs[0]))
+
+
+def _count_members(proof: Json) -> int:
+    """Return the number of active members in the newest roster of a cluster's proof."""
+    documents = sorted(proof["documents"], key=lambda each: each["signed"].get("version", 0))
+    rosters = [each["signed"] for each in documents if each["signed"]["type"] == "soma/roster/1"]
+    members = rosters[-1]["members"] if rosters else []
+    return sum(any(key["state"] == "active" for key in member["keys"]) for member in members)
 
 
 def _record_holders(peer: StoredPeer) -> None:
