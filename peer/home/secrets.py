@@ -396,7 +396,10 @@ def _read_values(root: str, path: str, follows_links: bool, includes_settings: b
     if follows_links:  # Worktrees often link to one file.
         root, path = os.path.split(os.path.realpath(path))
     content = ""
-    with suppress(OSError, UsageError), open_untrusted_file(root, path) as file:
+    with (
+        suppress(OSError, UsageError),
+        open_untrusted_file(root, path, allows_hard_link=True) as file,
+    ):
         data = file.read(_MAX_FILE_BYTES)
         # A program may print a value as text, or as the file's own bytes.
         content = "\n".join({decode_bytes(data).text, data.decode(errors="replace")})

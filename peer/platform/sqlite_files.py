@@ -87,8 +87,8 @@ def _open_companion(directory: OpenDirectory, name: str, stack: ExitStack) -> IO
     except FileNotFoundError:
         return None
     status = os.fstat(file.fileno())
-    if status.st_nlink > 1 or status.st_size > _MAX_LOG_BYTES:
-        raise OSError(errno.EINVAL, "the database's log is a link, or is too large", name)
+    if status.st_size > _MAX_LOG_BYTES:
+        raise OSError(errno.EINVAL, "the database's log is too large", name)
     return file
 
 

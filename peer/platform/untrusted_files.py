@@ -29,12 +29,13 @@ from soma_protocol.errors import UsageError
 _COPY_CHUNK_BYTES = 1 << 20
 
 
-def open_untrusted_file(root: str, path: str) -> IO[bytes]:
+def open_untrusted_file(root: str, path: str, *, allows_hard_link: bool = False) -> IO[bytes]:
     """Open a regular file below a directory without following any link.
 
     Args:
         root: The absolute path of the agent's directory. The agent cannot write its parents.
         path: A path relative to `root`, or an absolute path below it.
+        allows_hard_link: Whether the file may have other names. Its content must then go nowhere.
 
     Returns:
         The file, open for reading. The caller closes it.
@@ -54,7 +55,7 @@ def open_untrusted_file(root: str, path: str) -> IO[bytes]:
         raise UsageError(f"cannot read {path} ({reason}); name a regular file in {root}") from error
     status = os.fstat(descriptor)
     # A second hard link could be the original name of a file outside the directory.
-    if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
+    if not stat.S_ISREG(status.st_mode) or (status.st_nlink > 1 and not allows_hard_link):
         os.close(descriptor)
         raise UsageError(f"{path} is a link or not a regular file; copy its contents to a new file")
     return os.fdopen(descriptor, "rb")

@@ -67,7 +67,7 @@ class OpenDirectory(NamedTuple):
             yield child
 
     def read(self, name: str, max_bytes: int) -> bytes:
-        """Return the content of a regular file that has one name, or the target of a link."""
+        """Return the content of a regular file, or the target of a symbolic link."""
         status = self.find_status(name)
         if status and stat.S_ISLNK(status.st_mode):
             return os.fsencode(os.readlink(self._locate(name), dir_fd=self.descriptor))
@@ -75,8 +75,8 @@ class OpenDirectory(NamedTuple):
         descriptor = os.open(self._locate(name), flags, dir_fd=self.descriptor)
         try:
             status = os.fstat(descriptor)
-            if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
-                raise OSError(errno.EINVAL, "not a regular file with one name", name)
+            if not stat.S_ISREG(status.st_mode):
+                raise OSError(errno.EINVAL, "not a regular file", name)
             if status.st_size > max_bytes:
                 raise OSError(errno.EFBIG, os.strerror(errno.EFBIG), name)
             with open(descriptor, "rb", closefd=False) as file:

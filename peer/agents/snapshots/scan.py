@@ -76,8 +76,11 @@ class Listing:
                 continue
             path = prefix + name
             # Every turn comes here twice for each file, so an ordinary one skips the other checks.
-            is_plain = status.st_nlink == 1 and status.st_size <= MAX_FILE_BYTES
-            if has_plain_names and is_plain and stat.S_ISREG(status.st_mode):
+            if (
+                has_plain_names
+                and status.st_size <= MAX_FILE_BYTES
+                and stat.S_ISREG(status.st_mode)
+            ):
                 self.files[path] = status
             elif reason := _find_reason(path, name, status):
                 self.omitted[path] = (reason, make_stamp(status))
@@ -122,9 +125,7 @@ def _find_reason(path: str, name: str, status: os.stat_result) -> str:
     elif len(path) > MAX_PATH_CHARS:
         reason = "its path is too long"
     elif stat.S_ISREG(status.st_mode):
-        if status.st_nlink > 1:  # Its other name could be outside the directory.
-            reason = "a hard link"
-        elif status.st_size > MAX_FILE_BYTES:
+        if status.st_size > MAX_FILE_BYTES:
             reason = f"over {MAX_FILE_BYTES >> 20} MiB"
     elif stat.S_ISDIR(status.st_mode):
         if name in _PACKAGE_FOLDERS:

@@ -1,6 +1,7 @@
 """Export an agent's files for its owner's other machines, and receive and restore them there.
 
-An *export* is a commit with the latest snapshot, without secrets and links, and within a size.
+An *export* is a commit with the latest snapshot, without known secrets and symbolic links, and
+within a size.
 `folder` is an identity directory or the directory of a copy. Every function raises `SomaError` if
 git is missing or fails.
 """
@@ -12,6 +13,8 @@ import os
 import re
 import stat
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from functools import cache, partial
 from typing import Any
 
 from peer.agents.definition.config import load_agent_config
@@ -28,12 +31,14 @@ from peer.agents.snapshots.store import (
     has_record,
     open_store,
 )
+from peer.engines.sandbox.paths import identify_files
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
-from peer.home.secrets import SecretDetector, is_environment_file
+from peer.home.secrets import is_environment_file
 from peer.home.storage import state_keys
 from peer.platform.files import sync_folder
 from peer.platform.untrusted_trees import open_parent
+from peer.trust.governance.secret_screening import KnownSecretDetector
 from soma_protocol.errors import RuleError, SomaError
 from soma_protocol.records import record, replace
 
@@ -100,7 +105,9 @@ def _build_export(
     """Store an export and return its record. `secrets` is a digest of the connections' secrets."""
     snapshot = decode_snapshot(latest)
     exported = decode_snapshot(previous).files
-    credentials = _select_credentials(agent, snapshot.files.keys() - exported.keys())
+    blobs = {path: version.blob for path, version in exported.items()}
+    changed = [path for path, version in snapshot.files.items() if blobs.get(path) != version.blob]
+    credentials = _select_credentials(agent, changed)
     reasons = dict.fromkeys(credentials, "a file for secrets")
     files = {}
     for path, (mode, blob, size_bytes) in sorted(snapshot.files.items(), key=_rank_file):
@@ -117,7 +124,7 @@ def _build_export(
     unchecked = [path for path, version in files.items() if passed.get(path) != version]
     # A tick's detector would use its earlier list of environment files.
     reader = replace(agent, is_ticking=False, is_resident=False)
-    detector = SecretDetector(reader, [load_agent_config(agent.home).directory])
+    detector = KnownSecretDetector(reader, [load_agent_config(agent.home).directory])
     contents = store.read_objects([files[path].blob for path in unchecked])
     for path, content in zip(unchecked, contents, strict=True):
         # Without its zero bytes, a secret in UTF-16 is found too.
@@ -142,20 +149,31 @@ def _rank_file(file: tuple[str, FileVersion]) -> tuple[bool, bool, int, str]:
 
 
 def _select_credentials(agent: LocalPeer, paths: Collection[str]) -> list[str]:
-    """Return the paths of environment files, and of the keys and logins that sandboxes hide."""
+    """Return the paths of environment files, and of keys and logins under any of their names."""
     if not paths:
         return []
     directory = load_agent_config(agent.home).directory
     with open_host(agent) as host:
-        private = tuple(
-            os.path.join(path, "").replace(os.sep, "/")[len(directory) + 1 :]
-            for path in list_private_paths(host)
-            if path.startswith(os.path.join(directory, ""))
-        )
+        private_paths = list_private_paths(host)
+    private = tuple(
+        os.path.join(path, "").replace(os.sep, "/")[len(directory) + 1 :]
+        for path in private_paths
+        if path.startswith(os.path.join(directory, ""))
+    )
+    identify = cache(partial(identify_files, private_paths))
+
+    def is_alias(path: str) -> bool:
+        with suppress(OSError):
+            status = os.lstat(os.path.join(directory, path))
+            return status.st_nlink > 1 and status.st_ino in identify(status.st_dev)
+        return False
+
     return sorted(
         path
         for path in paths
-        if is_environment_file(path.rpartition("/")[2]) or f"{path}/".startswith(private)
+        if is_environment_file(path.rpartition("/")[2])
+        or f"{path}/".startswith(private)
+        or is_alias(path)
     )
 
 

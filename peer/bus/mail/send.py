@@ -47,7 +47,7 @@ from peer.bus.mail.recipients import (
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
-from peer.home.agent_facts import Guard, is_unconfined_agent
+from peer.home.agent_facts import Guard, is_agent_home, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
@@ -63,7 +63,8 @@ from peer.home.validation import (
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
-from peer.trust.governance.secret_screening import screen_bodies
+from peer.trust.governance.secret_screening import KnownSecretDetector, screen_bodies
+from peer.trust.members import shares_inbox
 from peer.trust.outlets import hash_private_data
 from peer.trust.policy import load_rights, show
 from soma_protocol import canonical, limits, wire
@@ -553,10 +554,20 @@ def _compose_all(
             addressed = replace(options, to_session=recipient.session, to_person=recipient.person)
         is_public = not encrypt and recipient.address != peer.address
         screened = screen_bodies(
-            peer, bodies, is_automatic=options.depth > 0, is_public=is_public, detector=detector
+            peer,
+            bodies,
+            is_automatic=options.depth > 0,
+            is_public=is_public,
+            detector=KnownSecretDetector(peer) if _is_for_owner(peer, recipient) else detector,
         )
         composed[recipient] = [compose_item(peer, body, addressed) for body in screened]
     return composed
+
+
+def _is_for_owner(peer: LocalPeer, recipient: Recipient) -> bool:
+    """Return whether only the machines of an agent's owner can read its mail to a recipient."""
+    is_personal = is_agent_home(peer.home) and not (recipient.person or recipient.address == ALL)
+    return is_personal and peer.is_encrypted and shares_inbox(peer, recipient.address)
 
 
 def _send_composed(

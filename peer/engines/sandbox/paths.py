@@ -40,3 +40,21 @@ def match_paths(directory: str, *patterns: str) -> list[str]:
         return []
     root = glob.escape(directory)
     return [path for pattern in patterns for path in sorted(glob.glob(os.path.join(root, pattern)))]
+
+
+def identify_files(paths: Iterable[str], device: int) -> set[int]:
+    """Return the inodes of the files on a device that are at some paths, or up to 3 levels below.
+
+    A hard link to a key or a login has one of them. Deeper files, such as the attachments in a
+    home, may be ordinary ones that a duplicate remover has linked. Empty files hold no secret.
+    """
+    inodes = set()
+    for root in paths:
+        with suppress(OSError):
+            if os.stat(root).st_dev != device:
+                continue
+            for path in (root, *match_paths(root, "*", ".*", "*/*", "*/*/*")):
+                with suppress(OSError):
+                    if (status := os.lstat(path)).st_size and status.st_dev == device:
+                        inodes.add(status.st_ino)
+    return inodes

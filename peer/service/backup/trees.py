@@ -1,7 +1,7 @@
 """Turn directories that agents are changing into the entries of a tar archive, and back.
 
-No link is followed, and only regular files are read (BACKUP-4). Entries are streamed, so memory
-does not grow with the files' sizes. A function that leaves something out records it.
+No symbolic link is followed, and only regular files are read (BACKUP-4). Entries are streamed, so
+memory does not grow with the files' sizes. A function that leaves something out records it.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import errno
 import os
 import stat
 import tarfile
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from typing import IO
 
@@ -31,17 +31,16 @@ _HOLE = bytes(_CHUNK_BYTES)
 _MAX_DEPTH = 100
 _MAX_LISTINGS = 3
 _MAX_HOLE_BYTES = 1 << 30
-_READ_ONLY_FOR_ALL = 0o444
 _DATABASE_ATTEMPTS = 5
 _DATABASE_RETRY_MS = 100
 
 _SPECIAL = "left out, as sockets, pipes or devices"
 _VANISHED = "deleted during the backup"
-_HARD_LINK = "left out, as hard links to files elsewhere"
+_SECRET = "left out, as hard links to keys or logins"
 _SPARSE = "left out, as huge files that are mostly holes"
 _CHANGED = "changed while being read, and may be inconsistent"
 _LINK = "left out, as symbolic links in the home"
-_HARMLESS = (_SPECIAL, _VANISHED, _HARD_LINK, _SPARSE, _CHANGED)
+_HARMLESS = (_SPECIAL, _VANISHED, _SECRET, _CHANGED)
 
 
 class Omissions:
@@ -61,16 +60,18 @@ class Omissions:
         is_gone = isinstance(error, FileNotFoundError)
         self.add(_VANISHED if is_gone else f"left out ({error.strerror})", path)
 
-    @property
-    def has_failures(self) -> bool:
-        """Whether an entry is missing that the user can expect in a backup."""
-        return any(reason not in _HARMLESS for reason in self._counts)
+    def describe(self) -> list[str]:
+        """Return a sentence for each reason."""
+        return list(map(self._describe, self._counts))
 
-    def describe(self) -> Iterator[str]:
-        """Yield a sentence for each reason."""
-        for reason, count in self._counts.items():
-            others = f" and {format_count(count - 1, 'other')}" if count > 1 else ""
-            yield f"{reason}: {self._examples[reason]}{others}"
+    def describe_failures(self) -> list[str]:
+        """Return the sentences about the missing entries that the user can expect in a backup."""
+        return [self._describe(reason) for reason in self._counts if reason not in _HARMLESS]
+
+    def _describe(self, reason: str) -> str:
+        count = self._counts[reason]
+        others = f" and {format_count(count - 1, 'other')}" if count > 1 else ""
+        return f"{reason}: {self._examples[reason]}{others}"
 
 
 def pack_bytes(name: str, data: bytes) -> bytes:
@@ -85,17 +86,17 @@ class TreePacker:
 
     Attributes:
         is_excluded: Tells by a relative path and its status whether to skip an entry unreported.
+        list_secrets: Returns the inodes on a device to which no hard link may be stored.
         substitutes: By relative path, the private files to store in place of some entries.
-        min_link_depth: For a home, the depth from which symbolic links are stored. Its hard links
-            are then stored as files, because git makes many.
+        min_link_depth: For a home, the depth from which symbolic links are stored.
     """
 
     def __init__(self, root: str, prefix: str, scratch: str, omissions: Omissions) -> None:
         """Prepare to store `root` under the name `prefix`, with `scratch` for private copies."""
         self._root, self._prefix = root, prefix
         self._scratch, self._omissions = scratch, omissions
-        self._hard_links = defaultdict[tuple[int, int, int], list[str]](list)
         self.is_excluded: Callable[[str, os.stat_result], bool] = lambda path, status: False
+        self.list_secrets: Callable[[int], Container[int]] = lambda device: ()
         self.substitutes: Mapping[str, str] = {}
         self.min_link_depth = 0
 
@@ -106,13 +107,6 @@ class TreePacker:
                 yield from self._pack_content(path, file, os.fstat(file.fileno()))
         with open_tree(self._root) as root:
             yield from self._pack_directory(root, "")
-        for (device, inode, name_count), paths in self._hard_links.items():
-            for path in paths:
-                # Another name could be the original one, of a file that the agent may not read.
-                if len(paths) < name_count:
-                    self._omit(_HARD_LINK, path)
-                else:
-                    yield from self._pack_hard_link(path, (device, inode))
 
     def _omit(self, reason: str | OSError, path: str) -> None:
         location = os.path.join(self._root, path)
@@ -167,11 +161,9 @@ class TreePacker:
         with directory.open_file(name) as file:
             status = os.fstat(file.fileno())
             stored_bytes = 512 * getattr(status, "st_blocks", status.st_size)
-            # A local clone of git shares its objects, which have the mode of no secret.
-            is_public = stat.S_IMODE(status.st_mode) == _READ_ONLY_FOR_ALL
             companions = {name + suffix for suffix in COMPANION_SUFFIXES}
-            if status.st_nlink > 1 and not (self.min_link_depth or is_public):
-                self._hard_links[status.st_dev, status.st_ino, status.st_nlink].append(path)
+            if status.st_nlink > 1 and status.st_ino in self.list_secrets(status.st_dev):
+                self._omit(_SECRET, path)
             elif status.st_size > _MAX_HOLE_BYTES + 100 * stored_bytes:
                 self._omit(_SPARSE, path)
             elif not is_database(file):
@@ -182,17 +174,6 @@ class TreePacker:
             else:  # Its log is stored already, and a restore refuses a second entry of one name.
                 self._omit(_CHANGED, path)
                 yield from self._pack_content(path, file, status)
-
-    def _pack_hard_link(self, path: str, identity: tuple[int, int]) -> Iterator[bytes]:
-        try:
-            with open_parent(self._root, path) as (parent, name), parent.open_file(name) as file:
-                status = os.fstat(file.fileno())
-                if (status.st_dev, status.st_ino) == identity:
-                    yield from self._pack_content(path, file, status)
-                else:
-                    self._omit(_VANISHED, path)
-        except OSError as error:
-            self._omit(error, path)
 
     def _pack_database(
         self, directory: OpenDirectory, name: str, path: str, file: IO[bytes]

@@ -2,7 +2,8 @@
 
 The peers' databases are taken first, at one moment at which no tick runs, so none has a receipt for
 mail that another lacks (BACKUP-3). The files follow. The new backup replaces the earlier one only
-when it is whole, and never if it would lack a database, a steward's key or an agent's directory.
+when it is complete. None is written if it would lack a database, a steward's key or an agent's
+directory.
 """
 
 from __future__ import annotations
@@ -15,11 +16,14 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import asdict
+from functools import cache, partial
 from pathlib import Path
 
 from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.engines.environment import load_account
 from peer.engines.providers import list_key_sources
+from peer.engines.sandbox.paths import identify_files
+from peer.engines.sandbox.policy import list_private_paths
 from peer.home import keychain, keys, lock
 from peer.home.agent_access import HOME_ENTRIES, STAGING
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
@@ -58,7 +62,7 @@ class BackupReport:
         agents: The names of the agents whose directories it holds.
         size_bytes: The size of its file.
         omissions: A sentence for each kind of thing that it lacks.
-        is_complete: False if it lacks a file that could not be read.
+        is_complete: False if it lacks a file that could not be stored. It has then replaced none.
     """
 
     agents: list[str]
@@ -82,8 +86,8 @@ def write_backup(
     Raises:
         NotFoundError: The home has no peer.
         UsageError: Another kind of file is at the path.
-        SomaError: An essential part cannot be read, or the file cannot be written. An earlier
-            backup is unchanged.
+        SomaError: An essential part cannot be read, an incomplete backup would replace another, or
+            the file cannot be written. An earlier backup is unchanged.
     """
     path = os.path.realpath(path)
     if not paths.list_identities(home, "peers"):
@@ -102,6 +106,12 @@ def write_backup(
                 write_envelope(file, contents.pack(passphrase, entropy), passphrase, entropy)
                 file.flush()
                 sync_file(file.fileno())
+            failures = contents.omissions.describe_failures()
+            if failures and os.path.exists(path) and os.path.getsize(path):
+                raise SomaError(
+                    f"{path} was kept, since a new backup is incomplete: {'; '.join(failures)}",
+                    "fix or move those files, or name a new file to save all the rest",
+                )
             size_bytes = os.path.getsize(draft)
             paths.replace_durably(draft, path)
     except OSError as error:
@@ -112,7 +122,7 @@ def write_backup(
     for folder, steward in stewards:
         keys.record_backup(folder, steward.key)
     names = [folder.partition(".")[0] for folder in contents.directories]
-    return BackupReport(names, size_bytes, contents.notes, not contents.omissions.has_failures)
+    return BackupReport(names, size_bytes, contents.notes, not failures)
 
 
 def list_absent_agents(host: LocalPeer) -> dict[str, str]:
@@ -180,10 +190,21 @@ class _Contents:
         packer.min_link_depth = layout.MIN_HOME_LINK_DEPTH
         yield from packer.pack()
         for folder, directory in self.directories.items():
-            yield from self._make_packer(directory, f"{layout.AGENTS}/{folder}").pack()
+            packer = self._make_packer(directory, f"{layout.AGENTS}/{folder}")
+            packer.list_secrets = cache(partial(self._identify_secrets, directory))
+            yield from packer.pack()
         self.notes = [*dict.fromkeys(self.notes), *self.omissions.describe()]
         yield pack_bytes(layout.OMISSIONS, json.dumps(self.notes).encode())
         yield END_OF_ARCHIVE
+
+    def _identify_secrets(self, directory: str, device: int) -> set[int]:
+        """Return the inodes of the keys and logins outside an agent's directory."""
+        private = set[str]()
+        for folder, identity in paths.list_identities(self._home, "peers"):
+            peer = open_peer(folder, identity, clock=self._clock)
+            with closing(peer.home):
+                private.update(list_private_paths(peer))
+        return identify_files((path for path in private if not is_inside(path, directory)), device)
 
     def _make_packer(self, root: str, prefix: str) -> TreePacker:
         packer = TreePacker(root, prefix, self._scratch, self.omissions)

@@ -13,7 +13,7 @@ that is already public, and tasks are screened when they are submitted.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from peer.home.agent_access import is_closed_in_any_home
@@ -27,6 +27,17 @@ from soma_protocol.records import replace
 
 _TEXT_FIELDS = ("text", "quote", "reason", "remedy", "value", "repository")
 _LIST_FIELDS = ("evidence", "lines", "topics", "goals")
+
+
+class KnownSecretDetector(SecretDetector):
+    """The detector for content that only the owner's machines can read (SECRET-4).
+
+    A text that only resembles a secret, such as a link with `?token=`, passes.
+    """
+
+    def locate(self, text: str) -> Iterator[tuple[str, int, int]]:
+        """Yield the description, start and end of each known secret in a text."""
+        return self.locate_known(text)
 
 
 def refuse_secrets(

@@ -76,17 +76,19 @@ def test_export_names_the_secrets_links_and_large_files_that_it_omits(
 ) -> None:
     """SNAPSHOT-2, SNAPSHOT-5."""
     monkeypatch.setattr(scan, "MAX_FILE_BYTES", 1_000)
-    kept = {"NOTES.md": "n" * 600, "small": "s"}
-    files = {"token": "ghp_" + "k3Vab2C7x9Qm" * 3, "later": "made-up-7Qm2", "db": "plum-Tart-91"}
+    kept = {"NOTES.md": "n" * 600, "parcel": "https://a.test/?token=k3x9q2m7w4z8r5t1"}
+    files = {"later": "made-up-7Qm2", "db": "plum-Tart-91"}
     files |= {"huge": "h" * 1_001, "large": "l" * 500}
     write_files(mirror.directory, kept | files | {"node_modules/a": "", "../outside/key": "key"})
     os.mkfifo(mirror.directory / "fifo")
     (mirror.directory / "link").symlink_to(tmp_path / "outside")
-    (mirror.directory / "hard").hardlink_to(tmp_path / "outside/key")
+    (mirror.directory / "hard").hardlink_to(Path(mirror.agent.folder or "", "identity.json"))
+    (tmp_path / "outside/notes").hardlink_to(mirror.directory / "NOTES.md")
     assert "later" not in mirror.update(1_000).omitted
     save_secret(mirror.agent, "SHOP", files["later"])
     assert "later" in mirror.update(1_000).omitted
     write_files(mirror.directory, {".env": f"DB_PASSWORD={files['db']}"})
+    (tmp_path / "outside/env").hardlink_to(mirror.directory / ".env")
     others = {".env", "node_modules", "fifo", "link", "hard"}
     assert set(mirror.update(1_000).omitted) == others | files.keys()
     assert mirror.restore() == kept

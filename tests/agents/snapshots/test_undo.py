@@ -24,6 +24,19 @@ __all__ = ["clerk"]
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
 
+def test_hard_linked_file_is_undone_without_changing_its_other_name(
+    clerk: Clerk, tmp_path: Path
+) -> None:
+    """SNAPSHOT-2."""
+    write_files(clerk.directory, {"gone": "1", "ledger": "1"})
+    for name in ("gone", "ledger"):
+        (tmp_path / name).hardlink_to(clerk.directory / name)
+    clerk.take_turn({"gone": None}, lambda: (clerk.directory / "ledger").write_text("2"))
+    clerk.undo()
+    assert [(clerk.directory / name).read_text() for name in ("gone", "ledger")] == ["1", "1"]
+    assert (tmp_path / "ledger").read_text() == "2"
+
+
 def test_turn_is_shown_undone_and_redone_exactly(clerk: Clerk, tmp_path: Path) -> None:
     """SNAPSHOT-1, SNAPSHOT-3."""
     directory = clerk.directory

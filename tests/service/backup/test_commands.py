@@ -347,7 +347,7 @@ def test_failed_backup_keeps_the_earlier_file(site: Site, monkeypatch: pytest.Mo
     site.back_up(code=2)
 
 
-def test_unreadable_file_is_reported_with_exit_code_1(
+def test_incomplete_backup_fails_and_replaces_no_earlier_one(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """BACKUP-4."""
@@ -362,8 +362,23 @@ def test_unreadable_file_is_reported_with_exit_code_1(
     with monkeypatch.context() as patch:
         patch.setattr(os, "open", refuse)
         report = site.back_up(code=1)
+        earlier = site.file.read_bytes()
+        assert "locked.txt" in site.laptop("backup", str(site.file), *site.options, code=1).stderr
+    assert site.file.read_bytes() == earlier
     assert (report["complete"], "locked.txt" in str(report["omissions"])) == (False, True)
     site.restore(site.replace_machine())
+
+
+def test_hard_linked_files_are_restored_unless_they_are_keys(site: Site) -> None:
+    """BACKUP-4."""
+    (site.directory / "NOTES.md").write_text("Ann has paid.")
+    shutil.copytree(site.directory, site.base / "snapshot", copy_function=os.link)
+    (site.directory / "alias").hardlink_to(site.laptop.get_peer_dir("kay") / "key")
+    assert "alias" in str(site.back_up()["omissions"])
+    machine = site.replace_machine()
+    site.restore(machine, "--yes")
+    assert (machine.base / "books/NOTES.md").read_text() == "Ann has paid."
+    assert not (machine.base / "books/alias").exists()
 
 
 def test_agent_may_neither_back_up_nor_restore(site: Site) -> None:

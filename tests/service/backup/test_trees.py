@@ -55,10 +55,10 @@ def test_links_are_kept_and_never_followed(source: Path) -> None:
     (source / "twin").hardlink_to(source / "run")
     os.mkfifo(source / "pipe")
     copy, omissions = copy_tree(source)
-    assert sorted(os.listdir(copy)) == ["empty", "link", "loop", "run", "twin"]
+    assert sorted(os.listdir(copy)) == ["empty", "link", "loop", "outside", "run", "twin"]
     assert ((copy / "link").readlink(), (copy / "twin").read_text()) == (key, "script")
     assert (copy / "run").stat().st_mode == (source / "run").stat().st_mode
-    assert (len(list(omissions.describe())), omissions.has_failures) == (2, False)
+    assert (len(omissions.describe()), omissions.describe_failures()) == (1, [])
 
 
 @pytest.mark.parametrize("new_size_bytes", [0, 3 << 20])
@@ -141,14 +141,8 @@ def test_holes_of_a_file_take_no_room_after_a_restore(source: Path) -> None:
     ) / 512
 
 
-@pytest.mark.parametrize(("mode", "is_stored"), [(0o444, True), (0o400, False), (0o644, False)])
-def test_hard_link_is_stored_only_if_public_and_read_only_like_an_object_of_git(
-    source: Path, mode: int, is_stored: bool
-) -> None:
+def test_huge_sparse_file_makes_the_archive_incomplete(source: Path) -> None:
     """BACKUP-4."""
-    original = source.with_name("original")
-    original.write_text("content")
-    original.chmod(mode)
-    (source / "object").hardlink_to(original)
-    copy, _ = copy_tree(source)
-    assert (copy / "object").exists() == is_stored
+    with (source / "image").open("wb") as file:
+        file.truncate(2 << 30)
+    assert "image" in str(copy_tree(source)[1].describe_failures())
