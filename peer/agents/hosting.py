@@ -36,8 +36,9 @@ from peer.agents.definition.directory import (
 from peer.agents.definition.document import Definition, build_definition
 from peer.agents.definition.editing import SPARE_FILE, keep_spare_definition
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
+from peer.agents.journal.archive import archive_calls
 from peer.agents.peers import find_new_host
-from peer.agents.replication.copies import delete_copy, list_copy_names
+from peer.agents.replication.copies import delete_copy, get_copy_folder, list_copy_names
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.replication.send import withdraw_offers
 from peer.agents.routines.slots import sync_routines
@@ -443,7 +444,7 @@ def join_agent(host: LocalPeer, name: str, fill_database: Callable[[Home], None]
     member = network.roster.get_member(name)
     # A revoked key cannot return, so the agent starts again as a new peer.
     if not is_complete or get_key_state(member, folder) not in (None, "active"):
-        delete_identity(folder)
+        delete_identity(host, name)
         paths.make_private_folder(folder)
         paths.write_private(os.path.join(folder, HOST_FILE), os.path.basename(host.folder).encode())
         keys.store_key(folder, host.entropy.random_bytes(limits.seed_bytes))
@@ -568,6 +569,7 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
         ShareError: The shared folder cannot be written.
     """
     if removal.is_copy:
+        archive_calls(host.folder or "", removal.name, get_copy_folder(host, removal.name))
         delete_copy(host, removal.name)
     with host.home.transaction():
         if removal.new_host:
@@ -589,7 +591,7 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
                 if removal.member_keys:  # Otherwise the files may be those of a later key.
                     withdraw_offers(agent)
                 _withdraw(agent)
-        delete_identity(removal.folder)
+        delete_identity(host, removal.name)
 
 
 def _notify_senders(host: LocalPeer, removal: AgentRemoval) -> None:
@@ -619,11 +621,15 @@ def _withdraw(agent: LocalPeer) -> None:
             agent.share.remove(layout.card_path(agent.name))
 
 
-def delete_identity(folder: str) -> None:
+def delete_identity(host: LocalPeer, name: str) -> None:
     """Delete an agent's identity directory, once its last turn, tick and server have ended."""
+    assert host.folder is not None
+    folder = get_agent_folder(host, name)
+    archive_calls(host.folder, name, folder)  # A kill during the wait must not hide them.
     delete_tree(os.path.join(folder, "identity.json"))  # No further tick can start.
-    for name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():
-        with lock.wait_for_lock(folder, name, lambda: None):
+    for lock_name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():
+        with lock.wait_for_lock(folder, lock_name, lambda: None):
             pass
     stop_kept_servers(folder)
+    archive_calls(host.folder, name, folder)
     delete_tree(folder)

@@ -77,7 +77,7 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan, request_id: str) -> Move
             )
         with host.home.transaction():
             host.home.state.put(state_keys.FORMER_DIRECTORY[name], directory)
-        hosting.delete_identity(hosting.get_agent_folder(host, name))
+        hosting.delete_identity(host, name)
         files.write_files(plan.copy, directory, plan.conflicts, plan.backup_directory)
         hosting.join_agent(host, name, lambda database: _fill_home(host, plan, database))
     return plan

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
+from peer.agents.journal.archive import archive_calls
 from peer.agents.replication.channel import Channel
 from peer.agents.replication.copies import (
     COPIES_LOCK,
@@ -172,8 +173,15 @@ def _answer_manifest(channel: Channel, manifest: CopyManifest, *, may_write: boo
                 continue
             if (payload := channel.fetch_payload(update)) is None:
                 break
-            _check_description(channel, manifest, update.version, read_description(payload))
+            description = read_description(payload)
+            _check_description(channel, manifest, update.version, description)
             folder = get_copy_folder(channel.peer, channel.agent)
+            if (
+                not update.base
+                and (old := find_copy(channel.peer, channel.agent))
+                and old.key != description.key
+            ):
+                archive_calls(channel.peer.folder or "", channel.agent, folder)
             apply_update(folder, payload, is_complete=not update.base)
             version = update.version
     except RuleError, DamagedHomeError:

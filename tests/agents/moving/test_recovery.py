@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from peer import Turn
+from soma_protocol.errors import SecretError
 from tests.support.moves import Shop, list_served, take_turns
 
 pytestmark = pytest.mark.integration
@@ -64,6 +66,49 @@ def test_removed_agent_can_be_deleted_everywhere(shop: Shop) -> None:
     laptop("agent", "remove", "books", "--yes")
     shop.sync()
     assert not list(laptop.home.glob("peers/*/copies/books"))
+
+
+@pytest.mark.parametrize("ending", ["remove", "replace"])
+def test_record_of_a_payment_outlives_the_agent_and_its_copy(shop: Shop, ending: str) -> None:
+    """CALL-13."""
+    shop.ask("Refund.")
+    take_turns(shop.server, lambda turn: str(turn.call("shop", "POST", "/refunds", data={"to": 7})))
+    shop.sync()
+    shop.server("agent", "remove", "books")
+    assert "POST /refunds" in shop.server("agent", "log", "books").stdout
+    shop.laptop("member", "revoke", "books")
+    if ending == "remove":
+        shop.laptop("agent", "remove", "books", "--yes")
+    else:
+        shop.server.add_agent("books")
+        shop.laptop("member", "admit", "books", "--reuse")
+        shop.sync()
+        assert "peer agent log books 0" in shop.server("agent", "log", "books").stderr
+    for machine in (shop.server, shop.laptop):
+        [call] = machine("agent", "log", "books", "0", "--json").json
+        assert (call["path"], call["outcome"], "7" in call["data"]) == ("/refunds", "done", True)
+
+
+def test_link_with_a_token_reaches_the_owner_and_the_other_machine(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SECRET-4, SNAPSHOT-5."""
+    link = "https://track.example.org/parcel?token=k3x9q2m7w4z8r5t1"
+    monkeypatch.setenv("SHOP_PASSWORD", "plum-Tart-91")
+
+    def answer(turn: Turn) -> str:
+        for recipient, text in (("all", link), ("kay", "plum-Tart-91")):
+            with pytest.raises(SecretError):
+                turn.send(recipient, text)
+        (shop.directory / "NOTES.md").write_text(link)
+        return link
+
+    shop.ask("Where is the parcel?")
+    take_turns(shop.server, answer)
+    shop.sync()
+    assert shop.list_answers() == [link]
+    shop.move(living=shop.server)
+    assert (shop.laptop.base / "books/NOTES.md").read_text() == link
 
 
 def test_doctor_accepts_the_files_of_snapshots_and_copies(shop: Shop) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
@@ -9,6 +10,7 @@ from contextlib import suppress
 from typing import Annotated
 
 from peer.agents.connections.store import CALL
+from peer.agents.journal.archive import load_former_calls
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
 from peer.agents.moving.handover import end_handover
@@ -46,6 +48,7 @@ from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageE
 from soma_protocol.messages import ControlAction
 
 _MAX_SHOWN_FILES = 10
+_MAX_CALL_CHARS = 500  # The JSON output has the whole text.
 _STOP_ATTEMPTS = 300
 _STOP_POLL_MS = 100
 _WIDTH = 76  # Of a line after its indentation.
@@ -61,16 +64,43 @@ def show_log(
     turn: int | None = None,
     *,
     limit: Annotated[int, Param(bounds=(1, 100_000))] = 20,
-) -> Result[Sequence[TurnSummary] | Row]:
+) -> Result[Sequence[TurnSummary] | Sequence[Row] | Row]:
     """Show what an agent has done in its turns.
 
     Each turn has its causes, the actions in its journal, its changed files and its final text.
     With the number of a TURN, show its briefing, its output and its diff. Your other machines show
     their copy of the log, with a TURN's messages instead.
 
+    A removed agent's changing calls, such as payments, stay in this log. If its name is in use
+    again, they are TURN 0.
+
     Args:
         limit: Number of turns to list.
     """
+    calls = load_former_calls(peer.folder, os.path.basename(name)) if peer.folder else []
+    try:
+        result = _show_turns(peer, name, turn, limit)
+    except NotFoundError:
+        if turn or not calls:
+            raise
+        note = f"these are the calls that {name} made before it was removed or moved"
+        return Result(calls, _format_calls(calls), [note])
+    note = f"for the calls from before it was removed or moved: peer agent log {name} 0"
+    return result._replace(warnings=[*result.warnings, note]) if calls else result
+
+
+def _format_calls(calls: Sequence[Row]) -> Iterator[str]:
+    for call in calls:
+        outcome = ", ".join(filter(None, (call["outcome"], call["decision"])))
+        title = f"{call['connection']} {call['method']} {call['path']}"
+        yield output.sanitize_line(f"{format_minute(call['at'])} UTC  {title}  {outcome}")
+        for label in filter(call.get, ("data", "reply")):
+            yield from format_quoted_text(f"{label}: {one_line(str(call[label]), _MAX_CALL_CHARS)}")
+
+
+def _show_turns(
+    peer: LocalPeer, name: str, turn: int | None, limit: int
+) -> Result[Sequence[TurnSummary] | Row]:
     if get_authorization(peer).get_host(name) != peer.name:
         warning = refresh_copies(peer)
         if copy := find_current_copy(peer, name):

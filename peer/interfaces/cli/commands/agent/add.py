@@ -279,7 +279,8 @@ def remove_command(
 ) -> None:
     """Stop the agent NAME and end its membership. Its directory is kept.
 
-    Its key, mail, log and snapshots are deleted here. The name can be added again.
+    Its key, mail, turns and snapshots are deleted here, but `peer agent log NAME` still lists its
+    changing calls. The name can be added again.
 
     Your other machines keep their copies. Once the agent is revoked, this command deletes the copy
     there, after a confirmation.
