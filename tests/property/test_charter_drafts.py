@@ -191,7 +191,7 @@ def test_malformed_or_oversized_charter_draft_is_rejected(text: str) -> None:
     [
         ("goals = ]\n", "line 1"),
         ("polcy = 1", "polcy"),
-        ("[[goals]]\nid = 'Big Goal'\ntext = ''", "goals.0.id"),
+        ("[[goals]]\nid = 'Big Goal'\ntext = ''", "line 2: goals.id"),
         ("[[goals]]\nid = 'a'\ntxet = ''", "txet"),
         ("[[goals]]\nid = 'a'\ntext = ''\n[[goals]]\nid = 'a'\ntext = 'b'", "goal"),
         ("[[policy]]\neffect = 'send'\nverdict = 'notice'", "verdict"),

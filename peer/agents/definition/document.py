@@ -136,7 +136,7 @@ def rebuild_config(
     from peer.agents.definition.engine_keys import check_new_engines, check_sandbox
 
     applied = applied or _Document(request._replace(previous=previous), b"").render()
-    document = _Document(request, applied)
+    document = _Document(request, applied, is_applied=True)
     with document.locate_errors():
         # The default engine is chosen only once.
         config = replace(document.parse_config(), engines=previous.engines)
@@ -159,14 +159,14 @@ def rebuild_config(
 class _Document:
     """The values of an `agent.toml`, with the text from which they came."""
 
-    def __init__(self, request: AgentRequest, original: bytes) -> None:
+    def __init__(self, request: AgentRequest, original: bytes, *, is_applied: bool = False) -> None:
         self.path = os.path.join(request.directory, DEFINITION_FILE)
         self._request = request
         self._original = original
         self._source = decode_source(self.path, original)
         self._values: dict[str, Any] = {}
         if original:
-            self._values = parse_toml(self.path, self._source)
+            self._values = parse_toml(self.path, self._source, allows_controls=is_applied)
         elif request.previous:
             self._values = dump_config(request.previous, request.directory)
 
@@ -284,7 +284,7 @@ class _Document:
 
         previous = self._request.previous
         if previous and previous.engines and applied:
-            earlier = parse_toml(self.path, decode_source(self.path, applied))
+            earlier = parse_toml(self.path, decode_source(self.path, applied), allows_controls=True)
             if not earlier.keys() & RUNNER_KEYS:
                 return previous.engines
         return (choose_default_engine(self._request.host),)

@@ -113,7 +113,7 @@ def _edit_text(content: bytes, name: str, rule: str | Rule, *, is_present: bool)
     if not content:
         return content
     source = decode_source(DEFINITION_FILE, content)
-    values = parse_toml(DEFINITION_FILE, source)
+    values = parse_toml(DEFINITION_FILE, source, allows_controls=True)
     connections = values.get("connections")
     table = connections.get(name) if isinstance(connections, dict) else None
     if not isinstance(table, dict) or not isinstance(entries := table.get("allow", []), list):
@@ -152,7 +152,7 @@ def _defines(entry: object, rule: str | Rule, *, is_http: bool) -> bool:
 
 def _has_values(text: str, values: dict[str, Any]) -> bool:
     try:
-        return parse_toml(DEFINITION_FILE, text) == values
+        return parse_toml(DEFINITION_FILE, text, allows_controls=True) == values
     except UsageError:
         return False
 

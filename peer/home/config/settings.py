@@ -28,7 +28,6 @@ from peer.home.config.setting_checks import (
 from peer.home.config.setting_sections import Section, SettingValue, define_setting
 from peer.home.extension_points import ExtensionPoint
 from peer.home.manifest import import_member
-from peer.platform.encoding import decode_bytes
 from soma_protocol.errors import UsageError
 from soma_protocol.records import NamedTuple, record, replace
 
@@ -306,7 +305,10 @@ def parse_setting(name: str, text: str, source: str | None = None) -> SettingVal
             value = int(text)
         except ValueError as error:
             raise UsageError(f"{source or name} must be a whole number, not {text!r}") from error
-    return validate_setting(name, value, source or name)
+    try:
+        return _validate_value(definition, value)
+    except UsageError as error:
+        raise UsageError(f"{source or name}: {error.problem}", error.remedy) from error
 
 
 def _list_section_names() -> list[str]:
@@ -353,7 +355,7 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
 
     Raises:
         UsageError: The text is not TOML, or has an unknown key or an invalid value. The message
-            names `path` and the setting.
+            names `path`, the line and the setting.
     """
     return _parse_file(path, text)[0]
 
@@ -361,32 +363,28 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
 def _parse_file(path: str, text: str) -> tuple[dict[str, SettingValue], tuple[str, ...]]:
     if not text:
         return {}, ()
-    import tomllib
+    from peer.home.config.toml_source import locate_errors, parse_toml
 
-    try:
-        sections = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove that file") from error
     parsed = dict[str, SettingValue]()
     ignored_sections = []
-    for section, values in sections.items():
+    for section, values in parse_toml(path, text).items():
         if not isinstance(values, dict):
-            raise UsageError(
-                f"{path}: {section} is outside any section",
-                "move the setting below a header such as [schedule], or remove it",
-            )
+            with locate_errors(path, text, section):
+                raise UsageError(
+                    "the setting is outside any section",
+                    "move it below a header such as [schedule], or remove it",
+                )
         if _is_section_of_absent_part(section, values):
             ignored_sections.append(section)
             continue
         for table, key, value in _list_table_values(section, values):
             name = f"{table}.{key}"
-            if find_definition(name) is None:
-                is_known = _find_section(section) is not None
-                fallback = "remove that line" if is_known else "correct the name of its section"
-                raise UsageError(
-                    f"{path}: unknown setting {name}", _suggest_setting(name) or fallback
-                )
-            parsed[name] = validate_setting(name, value, f"{path}: {name}")
+            with locate_errors(path, text, *table.split("."), key):
+                if find_definition(name) is None:
+                    is_known = _find_section(section) is not None
+                    fallback = "remove that line" if is_known else "correct the name of its section"
+                    raise UsageError("unknown key", _suggest_setting(name) or fallback)
+                parsed[name] = _validate_value(get_definition(name), value)
     return parsed, tuple(sorted(ignored_sections))
 
 
@@ -410,31 +408,22 @@ def _list_table_values(section: str, values: Mapping[str, Any]) -> Iterator[tupl
             yield section, key, value
 
 
-def validate_setting(name: str, value: Any, source: str) -> SettingValue:
-    """Check a value's type and range for the named setting, and return the value.
-
-    Args:
-        name: The dotted name of the setting.
-        value: The value to check.
-        source: The origin of the value, which starts the error message.
-
-    Raises:
-        UsageError: The setting is unknown or the value is invalid.
-    """
-    definition = get_definition(name)
+def _validate_value(definition: Any, value: Any) -> SettingValue:
+    """Return a value if it has a setting's type and passes its check, or raise `UsageError`."""
     if type(value) is not type(definition.default):
-        expected = (
-            "a whole number" if isinstance(definition.default, int) else 'a string in "quotes"'
-        )
-        actual = "" if definition.metadata["is_secret"] else f", not {value!r}"
-        raise UsageError(f"{source} must be {expected}{actual}")
+        is_number = isinstance(definition.default, int)
+        expected = "a whole number without quotes" if is_number else "a text in quotes"
+        raise UsageError("the type is wrong", f"write {expected}")
     try:
         if definition.metadata["check"] is not None:
             definition.metadata["check"](value)
     except ValueError as error:
+        from peer.home.config.toml_source import find_stray_character
+
         is_secret = definition.metadata["is_secret"] or "@" in str(value).partition("://")[2]
-        problem = "is invalid" if is_secret else f"has the invalid value {value!r}"
-        raise UsageError(f"{source} {problem}: {error}") from error
+        problem = "the value is invalid" if is_secret else f"the value {value!r} is invalid"
+        stray = find_stray_character(str(value))
+        raise UsageError(f"{problem} ({stray[0]})" if stray else problem, str(error)) from error
     validated: SettingValue = value
     return validated
 
@@ -459,15 +448,16 @@ def read_settings_text(path: str) -> str:
     """Read a settings file, or return "" if it does not exist.
 
     Raises:
-        UsageError: The file is unreadable or is not UTF-8.
+        UsageError: The file is unreadable, too large or not UTF-8.
     """
     try:
         with open(path, "rb") as file:
-            decoded = decode_bytes(file.read())
+            from peer.home.config.toml_source import MAX_TOML_BYTES, check_size, decode_verbatim
+
+            data = file.read(MAX_TOML_BYTES + 1)
     except FileNotFoundError:
         return ""
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error})", "fix or remove that file") from error
-    if decoded.remark:  # A guess could name another path, and the next change would store it.
-        raise UsageError(f"{path} is not UTF-8", "save the file as UTF-8 or remove it")
-    return decoded.text
+    check_size(path, len(data))
+    return decode_verbatim(path, data)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from difflib import get_close_matches
 from typing import Annotated, Any
 
 from pydantic import (
@@ -33,6 +32,7 @@ from peer.home.config.toml_source import (
     locate_errors,
     locate_field,
     parse_toml,
+    suggest_key,
 )
 
 _TYPE_NAMES = {
@@ -76,9 +76,7 @@ class TomlModel(BaseModel):
     @classmethod
     def explain_unknown_key(cls, key: str) -> tuple[str, str]:
         """Return the problem and the fix for a key that the table does not have."""
-        similar = get_close_matches(key[:80].lower(), cls.list_keys(), 1)
-        remedy = f"did you mean {similar[0]}?" if similar else f"use {', '.join(cls.list_keys())}"
-        return "unknown key", remedy
+        return "unknown key", suggest_key(key, cls.list_keys())
 
     @model_validator(mode="before")
     @classmethod

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import tomllib
 import unicodedata
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -23,6 +23,7 @@ MAX_TOML_DEPTH = 32  # The levels of tables, lists and dotted keys.
 BACKSLASH_REMEDY = r"put a Windows path in single quotes, as in 'C:\Users\ann'"
 _BACKSLASH = "a backslash in double quotes starts an escape", BACKSLASH_REMEDY
 _TOO_DEEP = f"it is nested too deeply, over {MAX_TOML_DEPTH} levels", "remove some levels"
+_NULL = "the value contains a null character", "remove it"
 _UNCLOSED_TEXT = "a text has no closing quote", 'add it, or put a text of several lines in """'
 _UNCLOSED_LIST = "a list or table lacks a comma or its closing bracket", "add it"
 _DECIMAL_COMMA = "a number has a comma", "write it as 2.50 or 1000, with a decimal point only"
@@ -44,6 +45,7 @@ _CAUSES = (
     ("^Invalid value", "", _UNQUOTED),
     ("^Expected newline", r"^[^=]*=\s*[-+\d]", _UNQUOTED),
 )
+_NULL_ESCAPE = r"\\(?:x00|u0000|U00000000)"
 _CURLY_QUOTE = "[\u2018-\u201f\xab\xbb\u2039\u203a\uff02]"
 # These escapes are valid, but they turn a path such as "C:\temp\new" into control characters. A
 # text may have tabs and line breaks, so those count only after the start of a path.
@@ -103,8 +105,15 @@ def decode_verbatim(path: str, data: bytes) -> str:
     return decoded.text
 
 
-def parse_toml(path: str, source: str) -> dict[str, Any]:
-    """Parse TOML text, or raise `UsageError` with the file's path, the line and the cause."""
+def parse_toml(path: str, source: str, *, allows_controls: bool = False) -> dict[str, Any]:
+    """Parse TOML text, or raise `UsageError` with the file's path, the line and the cause.
+
+    Args:
+        path: The file.
+        source: Its text.
+        allows_controls: Whether to accept the control characters that are probably mistakes. Text
+            that is already in effect needs this, because it can no longer be corrected.
+    """
     try:
         values = tomllib.loads(source)
     except tomllib.TOMLDecodeError as error:
@@ -117,10 +126,12 @@ def parse_toml(path: str, source: str) -> dict[str, Any]:
         problem, remedy = _TOO_DEEP if is_deep else ("a number is too large", "shorten it")
         raise UsageError(f"{path}, line {find_unparsed_line(source)}: {problem}", remedy) from error
     with locate_errors(path, source):
-        _check_value(values, ())
-    for token in scan_tokens(source) if "\\" in source else ():
-        if token.text[0] == '"' and re.search(_ESCAPE_IN_PATH, token.text.replace("\\\\", "\0")):
-            raise UsageError(f"{path}, line {token.line + 1}: {_BACKSLASH[0]}", BACKSLASH_REMEDY)
+        _check_depth(values, ())
+    for token in scan_tokens(source) if "\\" in source and not allows_controls else ():
+        escapes = token.text.replace("\\\\", "\0") if token.text[0] == '"' else ""
+        for pattern, (problem, remedy) in ((_ESCAPE_IN_PATH, _BACKSLASH), (_NULL_ESCAPE, _NULL)):
+            if re.search(pattern, escapes):
+                raise UsageError(f"{path}, line {token.line + 1}: {problem}", remedy)
     return values
 
 
@@ -155,6 +166,14 @@ def locate_field(*location: str | int) -> Iterator[None]:
         raise FieldError(error.problem, error.remedy, location) from error
 
 
+def suggest_key(key: str, known: Sequence[str]) -> str:
+    """Return the fix for an unknown key."""
+    from difflib import get_close_matches  # noqa: PLC0415 - every command loads this module
+
+    similar = get_close_matches(key[:80].lower(), known, 1)
+    return f"did you mean {similar[0]}?" if similar else f"use {', '.join(known)}"
+
+
 def find_stray_character(text: str) -> tuple[str, str] | None:
     """Return the problem and the fix if a text has a curly quote or an invisible character."""
     for char in text:
@@ -167,14 +186,12 @@ def find_stray_character(text: str) -> tuple[str, str] | None:
     return None
 
 
-def _check_value(value: Any, location: KeyPath) -> None:
+def _check_depth(value: Any, location: KeyPath) -> None:
     if len(location) > MAX_TOML_DEPTH:
         raise FieldError(*_TOO_DEEP, location)
-    if isinstance(value, str) and "\0" in value:
-        raise FieldError("the value contains a null character", "remove it", location)
     if isinstance(value, dict | list):
         for key, child in value.items() if isinstance(value, dict) else enumerate(value):
-            _check_value(child, (*location, key))
+            _check_depth(child, (*location, key))
 
 
 def _explain_syntax_error(error: tomllib.TOMLDecodeError) -> tuple[str, str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
+from peer.home.config.toml_source import read_source
 from peer.home.text import Row
 from peer.home.validation import validate_goal_id
 from peer.interfaces.formatting import output
@@ -14,7 +15,6 @@ from peer.membership.stewards import charters
 from peer.membership.stewards.charter_toml import CharterDraft, parse_draft
 from peer.membership.stewards.halts import resolve_scope
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
-from peer.platform.encoding import decode_bytes
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter
@@ -135,16 +135,7 @@ def sign_charter(
 
 def read_draft(file: str, scope: str | None) -> CharterDraft:
     """Parse a charter's draft, or raise `UsageError`, also if it names another scope."""
-    try:
-        with open(file, "rb") as stream:  # The parser rejects a file that exceeds the limit.
-            decoded = decode_bytes(stream.read(limits.steward_bytes_max + 1))
-        if decoded.remark:  # A signature must not cover a guess.
-            raise UsageError(f"it is not valid UTF-8: {decoded.remark}", "save it as UTF-8")
-        draft = parse_draft(decoded.text)
-    except OSError as error:
-        raise UsageError(f"cannot read {file} ({error.strerror}); check the path") from error
-    except UsageError as error:
-        raise UsageError(f"{file}: {error}") from error
+    draft = parse_draft(read_source(file, limits.steward_bytes_max), file)
     if scope and draft.scope not in (None, scope):
         raise UsageError(
             f"the draft is for {draft.scope}, but --scope is {scope}; change one of them"

@@ -15,10 +15,18 @@ from dataclasses import asdict, fields
 from typing import Annotated, Any, Final
 
 import tomlkit
-from tomlkit.exceptions import TOMLKitError
 
+from peer.home.config.toml_source import (
+    FieldError,
+    check_size,
+    locate_errors,
+    locate_field,
+    parse_toml,
+    suggest_key,
+)
 from peer.home.item_kinds import list_item_kinds
 from peer.home.text import UNITS_MS, format_exact_duration
+from peer.home.validation import check_utf8
 from peer.trust.governance.charter_rules import WORK_TITLES_KIND
 from soma_protocol import limits, wire
 from soma_protocol.errors import RuleError, UsageError
@@ -143,52 +151,49 @@ def _escape_unprintable(char: str) -> str:
 _TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget}
 
 
-def parse_draft(text: str) -> CharterDraft:
+def parse_draft(text: str, path: str = "the draft") -> CharterDraft:
     """Parse and validate the TOML text of a charter draft.
 
     Raises:
-        UsageError: The draft is invalid. The message gives the line or key.
+        UsageError: The draft is invalid. The message gives `path`, the line and the key.
     """
-    if len(text) > limits.steward_bytes_max:
-        raise UsageError(f"the draft is longer than {limits.steward_bytes_max} characters")
-    try:
-        text.encode()
-        value = tomlkit.parse(text).unwrap()
-        encoded = json.dumps(_to_wire_fields(value), default=lambda _: {})  # Dates fail validation.
-    except RecursionError as error:
-        raise UsageError("invalid TOML: values are nested too deeply") from error
-    except (TOMLKitError, ValueError) as error:
-        raise UsageError(f"invalid TOML: {_sanitize_excerpt(str(error))}") from error
-    try:
-        draft = wire.validate(CharterDraft, encoded.encode(), _RULE)
-    except RuleError as error:
-        raise UsageError(_sanitize_excerpt(error.reason), "correct that entry") from error
+    check_size(path, len(text), limits.steward_bytes_max)
+    check_utf8(text, path)
+    values = parse_toml(path, text, allows_controls=True)  # A signed goal may have them.
+    with locate_errors(path, text):
+        values = _to_wire_fields(values)
+        try:
+            encoded = json.dumps(values, default=lambda _: {})  # Dates fail validation.
+            draft = wire.validate(CharterDraft, encoded.encode(), _RULE)
+        except RuleError as error:
+            problem = _sanitize_excerpt(error.reason)
+            raise FieldError(problem, "correct that entry", error.field_path) from error
+        except ValueError as error:  # A hexadecimal number can be too long for JSON.
+            raise FieldError("a number is too large", "shorten it") from error
     inconsistency = Charter(network="", version=1, at=0, **draft.sections).find_inconsistency()
     if inconsistency is not None:
-        raise UsageError(inconsistency)
+        raise UsageError(f"{path}: {inconsistency}")
     return draft
 
 
 def _to_wire_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     """Convert parsed TOML to the protocol's field names, rejecting unknown keys and values."""
-    _check_keys("", value, [field.name for field in fields(CharterDraft)])
+    _check_keys(value, [field.name for field in fields(CharterDraft)])
     converted = dict(value)
     for name, entry_type in _TABLES.items():
         rows = value.get(name)
         allowed_keys = [field.name for field in fields(entry_type)]
-        if isinstance(rows, list):
-            converted[name] = [
-                _convert_table(f"{name}, entry {number}: ", row, allowed_keys)
-                for number, row in enumerate(rows, 1)
-            ]
+        for index, row in enumerate(rows if isinstance(rows, list) else ()):
+            with locate_field(name, index):
+                converted[name][index] = _convert_table(row, allowed_keys)
     return converted
 
 
-def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
+def _convert_table(row: Any, allowed_keys: list[str]) -> Any:
     """Check one table of a section, and convert its `per` duration to milliseconds."""
     if not isinstance(row, dict):
         return row
-    _check_keys(location, row, ["per" if name == "window_ms" else name for name in allowed_keys])
+    _check_keys(row, ["per" if name == "window_ms" else name for name in allowed_keys])
     choices: dict[str, Sequence[str]] = {
         "state": GOAL_STATES,
         "verdict": STRICTNESS,
@@ -199,23 +204,20 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
         choices["kind"] = (*list_item_kinds(), WORK_TITLES_KIND, "*")
     for key, values in choices.items():
         if key in row and row[key] not in values:
-            raise UsageError(f"{location}invalid `{key}`", f"choose from {', '.join(values)}")
+            raise FieldError("the value is unknown", f"choose from {', '.join(values)}", (key,))
     if "window_ms" not in allowed_keys:
         return row
     per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row.get("per")))
     if per is None or not int(per[1]):
-        raise UsageError(f"{location}`per` is not a duration", 'write "30m", "1h" or "7d"')
+        raise FieldError("it is not a duration", 'write "30m", "1h" or "7d"', ("per",))
     return {**row, "window_ms": int(per[1]) * UNITS_MS[per[2]]}
 
 
-def _check_keys(location: str, row: Mapping[str, Any], allowed_keys: list[str]) -> None:
-    """Raise UsageError if a table has a key that is not allowed."""
+def _check_keys(row: Mapping[str, Any], allowed_keys: list[str]) -> None:
+    """Raise `FieldError` if a table has a key that is not allowed."""
     for key in row:
         if key not in allowed_keys:
-            raise UsageError(
-                f"{location}unknown key `{_sanitize_excerpt(key)}`; expected one of "
-                f"{', '.join(allowed_keys)}"
-            )
+            raise FieldError("unknown key", suggest_key(key, allowed_keys), (key,))
 
 
 def _sanitize_excerpt(text: str) -> str:

@@ -176,7 +176,7 @@ class AgentFile(TomlModel):
     )
     max_turns: int = Field(100, ge=1, le=100_000, description="Turns in 24 hours.", examples=[100])
     timeout: Annotated[str, checked_by(_check_duration)] = Field(
-        "30m", description="The longest turn, in `m`, `h` or `d`.", examples=["30m"]
+        "30m", description="The longest turn, from `1m` to `365d`.", examples=["30m"]
     )
     keep_days: int = Field(
         0,

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from difflib import get_close_matches
 from typing import Any
 
 from peer.coding.tasks.git.command import Git
@@ -26,8 +25,14 @@ from peer.coding.tasks.wire.task_records import (
     MAX_CONFIG_ENTRIES,
     RepositoryConfig,
 )
-from peer.home.config.toml_lines import find_line
-from peer.home.config.toml_source import decode_source, parse_toml
+from peer.home.config.toml_source import (
+    FieldError,
+    check_size,
+    decode_source,
+    locate_errors,
+    parse_toml,
+    suggest_key,
+)
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
 
@@ -52,8 +57,7 @@ def _read_config_source(git: Git, commit: str) -> str:
         return ""
     if file is None or not file.mode.startswith("100"):
         raise UsageError(f"{CONFIG_FILE} is a link or a directory; commit a regular file")
-    if file.size_bytes > MAX_CONFIG_BYTES:
-        raise UsageError(f"{CONFIG_FILE} is larger than 16 KiB; move long commands into scripts")
+    check_size(CONFIG_FILE, file.size_bytes, MAX_CONFIG_BYTES)
     data = read_blob(git, file.object_id, MAX_CONFIG_BYTES)
     return decode_source(CONFIG_FILE, data.removesuffix(b"\n") + b"\n")
 
@@ -95,27 +99,29 @@ _LIST_KEYS: dict[str, Callable[[object], str]] = {
 def _parse_config(source: str) -> RepositoryConfig:
     values = parse_toml(CONFIG_FILE, source)
     for key, value in values.items():
-        if problem := _find_value_problem(key, value):
-            raise UsageError(f"{CONFIG_FILE}, line {find_line(source, (key,))}: {problem}")
+        with locate_errors(CONFIG_FILE, source, key):
+            _check_value(key, value)
     values |= {key: tuple(dict.fromkeys(values[key])) for key in _LIST_KEYS if key in values}
     return RepositoryConfig(**values)
 
 
-def _find_value_problem(key: str, value: Any) -> str:
+def _check_value(key: str, value: Any) -> None:
+    """Raise `FieldError` for a mistake. A model would make every task wait for pydantic."""
     known_keys = [name for name in field_names(RepositoryConfig) if name not in _DERIVED_FIELDS]
     if key not in known_keys:
-        choices = get_close_matches(key, known_keys, 1) or known_keys
-        return f"unknown key {key[:40]!r}; use {', '.join(choices)}"
+        raise FieldError("unknown key", suggest_key(key, known_keys))
     if key == "timeout":
-        is_valid = type(value) is int and 1 <= value <= MAX_CHECK_MINUTES
-        return "" if is_valid else f"timeout: use 1 to {MAX_CHECK_MINUTES} minutes, without quotes"
-    if key not in _LIST_KEYS:
-        is_valid = isinstance(value, str) and "\0" not in value
-        return "" if is_valid else f"{key}: expected one shell command in quotes"
-    limit = MAX_CONFIG_ENTRIES
-    if not isinstance(value, list) or len(value) > limit:
-        return f"{key}: expected a list in square brackets, of at most {limit} entries"
-    for entry in value:
-        if problem := _LIST_KEYS[key](entry):
-            return f"{key}: invalid entry {repr(entry)[:60]}; {problem}"
-    return ""
+        if type(value) is not int or not 1 <= value <= MAX_CHECK_MINUTES:
+            remedy = f"use 1 to {MAX_CHECK_MINUTES} minutes, without quotes"
+            raise FieldError("the number is invalid", remedy)
+    elif key not in _LIST_KEYS:
+        if not isinstance(value, str):
+            raise FieldError("the type is wrong", "write one shell command in quotes")
+    elif not isinstance(value, list):
+        raise FieldError("the type is wrong", "write a list in square brackets")
+    elif len(value) > MAX_CONFIG_ENTRIES:
+        raise FieldError(f"it has more than {MAX_CONFIG_ENTRIES} entries", "remove some")
+    else:
+        for index, entry in enumerate(value):
+            if remedy := _LIST_KEYS[key](entry):
+                raise FieldError(f"the entry {repr(entry)[:60]} is invalid", remedy, (index,))
