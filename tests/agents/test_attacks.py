@@ -147,7 +147,7 @@ def test_secret_in_a_failed_turn_reaches_neither_the_heartbeat_nor_the_log(make_
 
 
 def test_retry_is_told_why_an_answer_with_a_secret_was_not_sent(make_team) -> None:
-    token = "soma_token_" + "a1B2c3" * 8
+    token = "soma_token_" + "a2b3c4d5" * 4
     team = make_team(leaky=lambda turn: "Withheld." if turn.briefing.recent_turns else token)
     team.api().send("leaky", "What is the token?", kind="question")
     team.run(3)

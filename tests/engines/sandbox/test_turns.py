@@ -243,7 +243,7 @@ def test_notes_from_the_briefing_are_not_written_over_a_line_that_the_owner_adds
     calls = [build_call("write_file", path="NOTES.md", content="Birch charges HOTEL.")]
     reply = respond_in_order(build_reply(tool_calls=calls))
 
-    def respond(request: Json) -> tuple[int, Json]:
+    def respond(request):
         if "Lee" not in notes.read_text():
             notes.write_text(notes.read_text() + "Lee pays in June.\n")
         return reply(request)

@@ -86,7 +86,7 @@ def show_log(
         note = f"these are the calls that {name} made before it was removed or moved"
         return Result(calls, _format_calls(calls), [note])
     note = f"for the calls from before it was removed or moved: peer agent log {name} 0"
-    return result._replace(warnings=[*result.warnings, note]) if calls else result
+    return Result(result.value, result.lines, [*result.warnings, note if calls else None])
 
 
 def _format_calls(calls: Sequence[Row]) -> Iterator[str]:
