@@ -94,6 +94,8 @@ def test_unfinished_work_ends_once_and_the_phone_gets_the_report(machines: Machi
     assert sum("`accept_from = " in text for text in machines.telegram.texts) == 1
     assert not any("before the crash" in text for text in machines.telegram.texts)
     assert len(laptop("request", "list", "clerk", "--json").json) == 7
+    sql = "SELECT state FROM call WHERE path = '/refunds' ORDER BY journal_id"
+    assert query(clerk, sql) == [("held",), ("withdrawn",)]  # Two requests have shared it.
 
     laptop("approve", find_approval(laptop, "/refunds")["id"])
     laptop("message", "reply", list_actions(laptop, "question")[0]["id"], "five")

@@ -20,6 +20,12 @@ from peer.service.migration.steps.stored_peer import Json, StoredPeer
 _PROPOSAL = "proposed_change"
 _MAX_JOURNAL_CHARS = 2_000
 _DEFAULT_PRIORITY = 2
+# The subject of a call's cause is the call's id, and for a further journal also a suffix.
+_SELECT_SHARED_CALLS = """
+    SELECT call.*, subject, cause.journal_id AS other_journal, parent_turn FROM turn_cause AS cause
+    JOIN call ON call.id = substr(subject, 1, instr(subject || '/', '/') - 1)
+    WHERE kind = 'call' AND parent_turn AND cause.journal_id <> call.journal_id ORDER BY row_id
+"""
 
 
 def convert_turns(agent: StoredPeer) -> None:
@@ -96,19 +102,14 @@ def _open_request(agent: StoredPeer, cause: Json, owners: set[str]) -> str:
 
 def _split_shared_calls(agent: StoredPeer) -> None:
     """Give each journal its own call. It now recognizes no other, and would make it again."""
-    sql = (
-        "SELECT call.*, turn_cause.journal_id AS other_journal, parent_turn FROM turn_cause"
-        " JOIN call ON call.id = subject WHERE kind = 'call' AND parent_turn"
-        " AND turn_cause.journal_id <> call.journal_id ORDER BY row_id"
-    )
-    for call in agent.select(sql):
-        journal_id, turn_id = call.pop("other_journal"), call.pop("parent_turn")
+    for call in agent.select(_SELECT_SHARED_CALLS):
+        subject, journal_id, turn_id = map(call.pop, ("subject", "other_journal", "parent_turn"))
         [entry] = agent.select(
             "SELECT max(text) AS text, max(result) AS result FROM journal_entry WHERE id = ?",
             call["entry_id"],
         )
         twin = call | {
-            "id": encode_base32(sha256(call["id"].encode()).digest()[:16]),
+            "id": encode_base32(sha256(subject.encode()).digest()[:16]),
             "journal_id": journal_id,
             "turn_id": turn_id,
             "changed_at": 0,
