@@ -17,10 +17,12 @@ from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import parse_definition, parse_routine
 from peer.agents.definition.mailboxes import check_mail_routine, parse_address
 from peer.agents.turn import Turn, TurnFunction
+from peer.home.config.toml_lines import KeyPath
 from peer.home.local_peer import LocalPeer
 from peer.simulation.engines import EngineRunner
 from peer.simulation.functions import check_function, copy_workspace
-from peer.simulation.scenario import AgentGroup, Location, Scenario, StandIn, Team, locate_errors
+from peer.simulation.scenario import AgentGroup, Scenario, StandIn, Team
+from peer.simulation.scenario_file import locate_errors
 from peer.simulation.stand_ins import SimulatedServices, load_stand_in
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -69,7 +71,7 @@ class DefinitionReader:
         self._definitions: dict[tuple[str, int, str], SimulatedDefinition] = {}
 
     def read(self, entry: tuple[str, int], group: AgentGroup) -> SimulatedDefinition:
-        """Return the definition for one of `Layout.groups`, or raise `ScenarioError`."""
+        """Return the definition for one of `Layout.groups`, or raise `FieldError`."""
         key = (*entry, group.name)
         if key not in self._definitions:
             trial = self._folder / str(len(self._definitions))
@@ -83,7 +85,7 @@ class DefinitionReader:
         return self._definitions[key]
 
     def check_stand_ins(self) -> None:
-        """Raise `ScenarioError` if a team has a stand-in for none of its agents' connections."""
+        """Raise `FieldError` if a team has a stand-in for none of its agents' connections."""
         used = {
             (table, index, connection.name)
             for (table, index, _), definition in self._definitions.items()
@@ -94,7 +96,7 @@ class DefinitionReader:
                 with locate_errors("teams", index, "connections", name):
                     raise UsageError("the team has no such connection", "correct the name")
 
-    def _read_group(self, entry: Location, group: AgentGroup, trial: Path) -> SimulatedDefinition:
+    def _read_group(self, entry: KeyPath, group: AgentGroup, trial: Path) -> SimulatedDefinition:
         with locate_errors(*entry, "function"):
             check_function(group.function, trial)
         request = AgentRequest(self._host, group.name, str(trial), None, {})
@@ -127,7 +129,7 @@ class DefinitionReader:
         return SimulatedDefinition(config, group.function, services)
 
     def _read_member(
-        self, entry: Location, team: Team, name: str, trial: Path
+        self, entry: KeyPath, team: Team, name: str, trial: Path
     ) -> SimulatedDefinition:
         directory = os.path.realpath(os.path.join(team.directory, name))
         with locate_errors(*entry, "directory"):
@@ -171,7 +173,7 @@ class DefinitionReader:
         return SimulatedDefinition(config, function, services)
 
     def _load_services(
-        self, entry: Location, stand_ins: Mapping[str, StandIn], mailboxes: Sequence[str]
+        self, entry: KeyPath, stand_ins: Mapping[str, StandIn], mailboxes: Sequence[str]
     ) -> SimulatedServices:
         functions = {}
         for name, stand_in in stand_ins.items():

@@ -34,6 +34,7 @@ from peer.home.agent_facts import find_host_folder
 from peer.home.caller import RUN_VARIABLES, TURN_PROGRAM, Caller
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.config.settings import Settings, load_settings
+from peer.home.config.toml_lines import KeyPath
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.database import Database
@@ -49,7 +50,8 @@ from peer.home.storage.paths import (
 from peer.home.text import format_usd
 from peer.simulation.engine_turn import WITHHELD_GRANTS, run_engine_turn
 from peer.simulation.results import SimulatedCost
-from peer.simulation.scenario import Location, StandIn, locate_errors
+from peer.simulation.scenario import StandIn
+from peer.simulation.scenario_file import locate_errors
 from peer.simulation.stand_ins import SimulatedServices
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
 from soma_protocol.records import replace
@@ -157,7 +159,7 @@ class EngineRunner:
     # ---------------------------------------------------------------------------- before the run
 
     def check_agent(
-        self, entry: Location, name: str, config: AgentConfig, stand_ins: Mapping[str, StandIn]
+        self, entry: KeyPath, name: str, config: AgentConfig, stand_ins: Mapping[str, StandIn]
     ) -> tuple[AgentConfig, list[str]]:
         """Check that the engine of a team's agent can run, without calling a model.
 

@@ -12,18 +12,11 @@ from peer.agents.connections.permissions import is_selected
 from peer.agents.definition.config import AgentConfig, Condition, Connection, Rule, covers_tool
 from peer.agents.definition.rules import describe_condition, parse_pattern
 from peer.home.config.toml_source import FieldError
+from peer.simulation.layout import Layout
 from peer.simulation.mailboxes import Delivery
-from peer.simulation.scenario import (
-    Expectation,
-    Layout,
-    OwnerMessage,
-    Scenario,
-    locate_errors,
-    parse_time_ms,
-)
+from peer.simulation.scenario import CHECK_KEYS, Expectation, OwnerMessage, Scenario, parse_time_ms
+from peer.simulation.scenario_file import locate_errors
 from soma_protocol.errors import UsageError
-
-_KINDS = ("call", "no_call", "answer_has", "answer_lacks", "done_by")
 
 
 class Subject(NamedTuple):
@@ -75,7 +68,7 @@ class ExpectationParser:
         self._deliveries = deliveries
 
     def read_all(self) -> list[ParsedExpectation]:
-        """Return the rule of each expectation, or raise `ScenarioError`."""
+        """Return the rule of each expectation, or raise `FieldError`."""
         scenario = self._scenario
         names = {routine.name for config in self._configs.values() for routine in config.routines}
         for table, entries in (("messages", scenario.messages), ("mails", scenario.mails)):
@@ -90,30 +83,20 @@ class ExpectationParser:
 
     def _read(self, index: int, expectation: Expectation, names: list[str]) -> ParsedExpectation:
         locate = partial(locate_errors, "expectations", index)
-        with locate():
-            kinds = [kind for kind in _KINDS if getattr(expectation, kind)]
-            if len(kinds) != 1:
-                raise UsageError("an expectation has one check", f"set one of {', '.join(_KINDS)}")
-            if not (expectation.about or expectation.agent):
-                raise UsageError("it is about nothing", "set `about` or `agent`")
         with locate("agent"):
             agents = self._find_addresses(expectation.agent) if expectation.agent else []
         with locate("about"):
             subject = self._find_subject(expectation.about, agents, names)
-        kind, value = kinds[0], getattr(expectation, kinds[0])
+        kind = next(key for key in CHECK_KEYS if getattr(expectation, key))
+        value = getattr(expectation, kind)
         label = ", ".join(filter(None, (expectation.about, expectation.agent)))
         text = f"{label}: {kind.replace('_', ' ')} {value}"
         rule = ParsedExpectation(kind, value, text, subject, agents)
         if kind in ("call", "no_call"):
             return self._read_call(index, expectation, rule)
-        with locate("fields" if expectation.fields else "connection"):
-            if expectation.fields or expectation.connection:
-                raise UsageError("it belongs to `call` or `no_call`", "remove it")
-        with locate(kind):
-            if kind == "done_by":
+        if kind == "done_by":
+            with locate(kind):
                 self._check_deadline(value, subject)
-            else:
-                _check_expression(value)
         return rule
 
     def _find_addresses(self, target: str) -> list[str]:
@@ -194,16 +177,6 @@ class ExpectationParser:
 def _narrow(recipients: list[str], agents: list[str]) -> list[str]:
     """Return the recipients that `agent` names, or all if it names only their teammates."""
     return [address for address in recipients if address in agents] or recipients
-
-
-def _check_expression(text: str) -> None:
-    try:
-        matches_empty_text = re.search(text, "")
-    except re.error as error:
-        fix = "put a backslash before each of ( ) [ ] + * ? $ that stands for itself"
-        raise UsageError(f"the regular expression is invalid ({error})", fix) from error
-    if matches_empty_text:
-        raise UsageError("it matches even an empty answer", "name words that must occur")
 
 
 def _list_mail_arguments(connection: Connection, pattern: str) -> set[str]:

@@ -23,10 +23,11 @@ from peer.agents.definition.config import SENDING_TOOLS, AgentConfig, Condition,
 from peer.simulation.definitions import PLACEHOLDER
 from peer.simulation.expectation_rules import ExpectationParser, ParsedExpectation
 from peer.simulation.functions import hide_folder
+from peer.simulation.layout import Layout
 from peer.simulation.mailboxes import Delivery
 from peer.simulation.report import format_time
 from peer.simulation.results import ExpectationOutcome, ExpectationResult
-from peer.simulation.scenario import Layout, OwnerMessage, Scenario, parse_time_ms
+from peer.simulation.scenario import OwnerMessage, Scenario, parse_time_ms
 from peer.simulation.work import RecordedCall, RecordedRequest, TurnKey, WorkRecorder, is_to_owner
 from soma_protocol.errors import UsageError
 
@@ -90,7 +91,7 @@ class ExpectationChecker:
         deliveries: Sequence[Delivery],
         work: WorkRecorder,
     ) -> None:
-        """Prepare the checks, given the configurations by address, or raise `ScenarioError`."""
+        """Prepare the checks, given the configurations by address, or raise `FieldError`."""
         self._rules = ExpectationParser(scenario, layout, configs, deliveries).read_all()
         self._configs = configs
         self._deliveries = deliveries

@@ -13,6 +13,7 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
+from peer.agents.connections.mailbox.account import MAX_MAIL_BYTES
 from peer.agents.connections.mailbox.composing import compose_mail
 from peer.agents.connections.mailbox.imap import FolderState, ImapSession, MailEntry, parse_day
 from peer.agents.connections.mailbox.parsing import MailFile, ParsedMail, parse_mail
@@ -22,15 +23,9 @@ from peer.agents.definition.config import INBOX, AgentConfig, Connection, Routin
 from peer.agents.definition.mailboxes import parse_address
 from peer.home.clock import Clock
 from peer.home.local_peer import LocalPeer
-from peer.simulation.scenario import (
-    START_MS,
-    IncomingMail,
-    Layout,
-    Scenario,
-    check_arrival,
-    locate_errors,
-    parse_time_ms,
-)
+from peer.simulation.layout import Layout, check_arrival
+from peer.simulation.scenario import START_MS, IncomingMail, Scenario, parse_time_ms
+from peer.simulation.scenario_file import locate_errors
 from soma_protocol.errors import UsageError
 
 _SPECIAL_FOLDERS = {"sent": "Sent", "drafts": "Drafts"}
@@ -75,7 +70,7 @@ def plan_deliveries(
     """Return each mail for each of its agents, given their configurations by address.
 
     Raises:
-        ScenarioError: A mail is invalid.
+        FieldError: A mail is invalid.
     """
     deliveries: list[Delivery] = []
     for index, mail in enumerate(scenario.mails):
@@ -136,9 +131,13 @@ def _plan_delivery(
 
 def _read_file(path: Path) -> MailFile:
     try:
-        return MailFile(path.name, path.read_bytes())
+        with path.open("rb") as file:
+            data = file.read(MAX_MAIL_BYTES + 1)
     except OSError as error:
         raise UsageError(f"cannot read {path} ({error.strerror})", "correct the path") from error
+    if len(data) > MAX_MAIL_BYTES:
+        raise UsageError(f"{path} is larger than {MAX_MAIL_BYTES >> 20} MiB", "use a smaller file")
+    return MailFile(path.name, data)
 
 
 class _KeptMail(NamedTuple):

@@ -17,7 +17,6 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -47,6 +46,7 @@ from peer.simulation.functions import (
     hide_folder,
     install_function,
 )
+from peer.simulation.layout import Layout, build_layout, name_bridge
 from peer.simulation.load import LoadMeter
 from peer.simulation.mailboxes import Delivery, plan_deliveries
 from peer.simulation.network import HomePool, Node, SimulatedClock, SimulatedCluster
@@ -58,15 +58,11 @@ from peer.simulation.scenario import (
     START_MS,
     AgentGroup,
     Fault,
-    Layout,
     OwnerMessage,
     Scenario,
-    build_layout,
-    locate_errors,
-    name_bridge,
     parse_time_ms,
 )
-from peer.simulation.scenario_file import open_scenario
+from peer.simulation.scenario_file import locate_errors, open_scenario
 from peer.simulation.stand_ins import SimulatedServices
 from peer.simulation.work import WorkRecorder
 from soma_protocol import canonical, limits, records
@@ -182,7 +178,7 @@ class _Simulation:
         scenario = self._scenario
         clock = SimulatedClock(lambda: self._now_ms)
         for name, index in self._layout.clusters.items():
-            entry = replace(scenario.clusters[index], name=name)
+            entry = scenario.clusters[index].model_copy(update={"name": name})
             with locate_errors("clusters", index):
                 cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
             cluster.share.on_write = partial(self._notice_write, cluster)

@@ -17,6 +17,8 @@ from peer.home.config.toml_format import format_toml
 # The name of the page and of the schema in docs/reference/, and the model as MODULE:CLASS.
 FILE_MODELS: dict[str, str] = {
     "agent": "peer.agents.definition.models.agent:AgentFile",
+    "scenario": "peer.simulation.scenario:Scenario",
+    "plan": "peer.coding.tasks.submission.plan_model:PlanFile",
 }
 
 _INTRODUCTION = """\

@@ -78,5 +78,5 @@ def test_scenario_file_names_the_function(tmp_path: Path) -> None:
     path.write_text(SCENARIO % "mail")
     assert "kay" in simulate(path).turns[-1].summary
     path.write_text(SCENARIO % "absent")
-    with pytest.raises(UsageError, match=r"scenario\.toml:6"):
+    with pytest.raises(UsageError, match=r"scenario\.toml, line 6"):
         simulate(path)

@@ -43,7 +43,7 @@ def simulate(
             number of turns so far.
 
     Raises:
-        UsageError: The scenario is invalid. For a file, the message starts with `FILE:LINE`.
+        UsageError: The scenario is invalid. For a file, the message starts with `FILE, line N`.
             Or the budget is invalid, or an engine, its login or the sandbox is missing.
         HumanNeededError: A turn or a task has given a budget.
         SomaError: The first turn of an engine cannot reach its model.

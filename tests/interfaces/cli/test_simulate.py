@@ -171,6 +171,9 @@ def test_fan_out_builds_a_linked_tree_and_each_levels_load_is_reported(peer: Pee
         ('to = "remote"', 'to = "stranger"', 25),
         ('at = "1h"', 'at = "4h"', 22),
         ('at = "1h"', "at = 10:00:00", 22),
+        ('at = "1h"', "at = \u201c1h\u201d", 22),
+        pytest.param('at = "1h"', f"at = {'[' * 5000}{']' * 5000}", 22, id="nested lists"),
+        pytest.param('at = "1h"', f"at{'.a' * 500} = 1", 22, id="nested keys"),
         ('folder = "far"', 'folder = "far"\nagent = "scout"', 28),
     ],
 )
@@ -178,7 +181,7 @@ def test_bad_scenario_is_refused_with_its_line(
     peer: PeerCli, old: str, new: str, line: int
 ) -> None:
     (peer.base / "team.toml").write_text(SCENARIO.replace(old, new, 1))
-    assert f"team.toml:{line}: " in peer("simulate", "team.toml", code=2).stderr
+    assert f"team.toml, line {line}: " in peer("simulate", "team.toml", code=2).stderr
     assert not (peer.base / "team.report.html").exists()
 
 
@@ -214,4 +217,4 @@ def test_unmet_expectation_exits_with_1_and_shows_the_answer(peer: PeerCli) -> N
     assert "<tails>" in summary
     assert max(map(len, summary.splitlines())) <= 80
     (peer.base / "coin.toml").write_text((COIN % "heads").replace("answer_has", "answer"))
-    assert "coin.toml:6: " in peer("simulate", "coin.toml", code=2).stderr
+    assert "coin.toml, line 6: " in peer("simulate", "coin.toml", code=2).stderr

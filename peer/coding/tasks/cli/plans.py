@@ -23,7 +23,6 @@ from peer.coding.tasks.cli.submission import (
 )
 from peer.coding.tasks.formatting.tasks import describe_task_state
 from peer.coding.tasks.operations.task import accept_plan, get_task, show_task
-from peer.coding.tasks.submission.plan_file import TASK_KEYS
 from peer.coding.tasks.submission.prepare import PreparedTasks
 from peer.coding.tasks.syncing import sync_tasks
 from peer.coding.tasks.views.models import TaskSummary
@@ -41,6 +40,8 @@ _PLAN_DEFAULTS = ("on", "squad", "check", "attach")
 
 def reject_task_options(text: str | None) -> None:
     """Raise UsageError if the command line of `peer do --plan FILE` describes a task."""
+    from peer.coding.tasks.submission.plan_model import PlanFile  # pydantic is slow to import.
+
     if text is not None:
         raise UsageError("a plan contains its own texts; remove TEXT or --plan")
     context = click.get_current_context()
@@ -50,7 +51,7 @@ def reject_task_options(text: str | None) -> None:
             continue
         if option == "--every":
             raise UsageError("a plan cannot recur; remove --every")
-        if parameter.name in TASK_KEYS.difference(_PLAN_DEFAULTS, ["text", "name"]):
+        if parameter.name in {*PlanFile.list_keys()}.difference(_PLAN_DEFAULTS):
             raise UsageError(f"{option} cannot be combined with --plan; set it in the plan file")
 
 

@@ -54,10 +54,7 @@ def parse_agent_plan(
         UsageError: The plan is invalid or breaks a rule. The message names the line and the fix.
     """
     limits = request.options
-    try:
-        plan = parse_plan("plan", source, limits, is_self_contained=True)
-    except (ValueError, RecursionError) as error:
-        raise UsageError("the plan has a huge or deeply nested value; remove it") from error
+    plan = parse_plan("plan", source, limits, is_self_contained=True)
     if len(plan.tasks) > MAX_AGENT_PLAN_TASKS:
         raise UsageError(f"the plan has more than {MAX_AGENT_PLAN_TASKS} tasks; combine some")
     for name, task in plan.tasks.items():
