@@ -14,6 +14,7 @@ import click
 
 from peer.home.config.settings import resolve_settings
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands
+from tests.docs import limits
 from tests.docs.file_reference import render_file_pages
 from tests.docs.pages import ROOT
 
@@ -86,6 +87,7 @@ def write_pages() -> None:
     """Write the generated pages to `docs/reference/`."""
     for name, markdown in render_pages().items():
         (ROOT / "docs" / "reference" / name).write_text(markdown, encoding="utf-8")
+    (ROOT / "docs/reference/limits.md").write_text(limits.render_page(), encoding="utf-8")
 
 
 def walk_commands(command: click.Command, context: click.Context) -> Iterator[click.Context]:
