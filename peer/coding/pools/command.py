@@ -9,14 +9,12 @@ from collections.abc import Callable
 
 from peer.coding.pools.worker.foreground import PoolWorker, PoolWorkerOptions
 from peer.home.config.settings import parse_settings_text
+from peer.home.config.toml_source import read_source
 from peer.home.validation import parse_duration_ms
-from peer.platform.encoding import decode_bytes
+from peer.interfaces.cli.secret_input import read_secret_file
 from peer.platform.system import list_stop_signals
 from peer.service.daemon.supervisor import DaemonSpec, EventFields
 from peer.trust.governance.ticket_codes import extract_code
-from soma_protocol.errors import UsageError
-
-_MAX_FILE_BYTES = 1 << 20
 
 
 def read_worker_options(
@@ -28,10 +26,10 @@ def read_worker_options(
         UsageError: A file is unreadable, or the settings or the time are invalid.
     """
     if token_file is not None:
-        token = _read_file(token_file, "--token-file")
+        token = read_secret_file(token_file)
     settings = ""
     if config is not None:
-        settings = _read_file(config, "--config")
+        settings = read_source(config)
         parse_settings_text(config, settings)
     paths = [path for path in (token_file, config) if path and os.path.isfile(path)]
     idle_ms = None if idle_time is None else _parse_idle_ms(idle_time)
@@ -44,17 +42,6 @@ def _parse_idle_ms(text: str) -> int:
     if re.fullmatch(r"[1-9][0-9]{0,5}s", text):
         return int(text[:-1]) * 1000
     return parse_duration_ms(text, "--exit-when-idle")
-
-
-def _read_file(path: str, option: str) -> str:
-    try:
-        with open(path, "rb") as file:
-            return decode_bytes(file.read(_MAX_FILE_BYTES)).text
-    except OSError as error:
-        # The path is not shown, because the user may have passed the token in its place.
-        raise UsageError(
-            f"cannot read the file of {option} ({error.strerror})", "check the path"
-        ) from error
 
 
 def run_pool_worker(

@@ -54,7 +54,7 @@ def ask_secret(
     elif path is None:
         raise UsageError("the secret cannot be asked for", "run this at a terminal, or give --file")
     else:
-        value = _read_file(path)
+        value = read_secret_file(path)
     check_utf8(value, "the secret")
     if not value.strip() or re.search("[\0\ufffd]", value):
         raise UsageError("the secret is empty, or is not text", "give its value as text")
@@ -82,7 +82,8 @@ def review_pasted_secret(secret: str, fix: str = "") -> str:
     return value
 
 
-def _read_file(path: str) -> str:
+def read_secret_file(path: str) -> str:
+    """Return the text of a file, or of stdin for `-`, or raise `UsageError`."""
     try:
         with click.open_file(path, "rb") as file:
             data = file.read(MAX_SECRET_BYTES + 1)
