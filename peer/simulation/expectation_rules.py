@@ -10,8 +10,8 @@ from typing import NamedTuple
 from peer.agents.connections.mail.tools import list_tools
 from peer.agents.connections.permissions import is_selected
 from peer.agents.definition.config import AgentConfig, Condition, Connection, Rule, covers_tool
+from peer.agents.definition.models.rule import parse_conditions
 from peer.agents.definition.rules import describe_condition, parse_pattern
-from peer.home.config.toml_source import FieldError
 from peer.simulation.layout import Layout
 from peer.simulation.mailboxes import Delivery
 from peer.simulation.scenario import CHECK_KEYS, Expectation, OwnerMessage, Scenario, parse_time_ms
@@ -133,8 +133,6 @@ class ExpectationParser:
     def _read_call(
         self, index: int, expectation: Expectation, rule: ParsedExpectation
     ) -> ParsedExpectation:
-        from peer.agents.definition.models.rule import parse_conditions
-
         locate = partial(locate_errors, "expectations", index)
         with locate("connection"):
             connection = self._find_connection(expectation.connection, rule)
@@ -146,11 +144,8 @@ class ExpectationParser:
             if "*" not in pattern and not is_http and not is_selected(connection, pattern):
                 raise UsageError(f"{connection.name} has no such tool", "name one of its `tools`")
             arguments = _list_mail_arguments(connection, pattern) if connection.imap else None
-        try:
-            conditions = parse_conditions(dict(expectation.fields), pattern, is_http=is_http)
-        except FieldError as error:
-            with locate(*error.location):
-                raise UsageError(error.problem, error.remedy) from error
+        with locate():
+            conditions = parse_conditions(expectation.fields, pattern, is_http=is_http)
         for condition in conditions:
             with locate("fields", condition.name):
                 _check_condition(condition, arguments)

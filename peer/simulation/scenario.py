@@ -24,6 +24,7 @@ from pydantic import (
 )
 
 from peer.agents.connections.transport import Call
+from peer.agents.definition.models.agent import RoutineTable
 from peer.agents.turn import TurnFunction
 from peer.home.config.toml_model import PathText, TomlModel, checked_by, validate_model
 from peer.home.config.toml_source import FieldError, locate_errors
@@ -211,7 +212,7 @@ class AgentGroup(_Table):
         default=False, description="Whether their insights, questions and mail may cross links."
     )
     max_turns: int = Field(default=100, ge=1, description="One agent's turns in any 24 hours.")
-    routines: dict[str, dict[str, Any]] = Field(
+    routines: dict[str, RoutineTable] = Field(
         default={},
         description="The routines by name, as in `agent.toml`. `when` and `watch` start no turn.",
         examples=[{"report": {"every": "1d", "text": "Sum up the day."}}],
