@@ -33,7 +33,7 @@ from soma_protocol.errors import SomaError, UsageError
 MAX_FILE_BYTES = 100 << 20
 MAX_TEXT_BYTES = 2 << 20
 TIMEOUT_S = 20
-_LIBRARIES = ("pypdf", "python_calamine", "cryptography")
+_LIBRARIES = ("pypdf", "python_calamine", "openpyxl", "xlrd", "xlfmt", "cryptography")
 _OTHER_COPY = "ask its sender for another copy, or tell your owner"
 _FAILURES = {
     parser.ENCRYPTED: ("is protected by a password", "ask its sender for a copy without one"),

@@ -3,6 +3,9 @@
 The sandbox does not show the installation, so this file imports nothing from it. It prints `READY`
 before it reads any input, so that no file can make the sandbox seem broken. Each line is printed at
 once, so that the start of a file survives a kill. Remarks are in square brackets.
+
+calamine gives the values of every kind of workbook. Number formats and hidden rows come from a
+second reader for each kind, and a remark says so if that fails or does not exist.
 """
 
 from __future__ import annotations
@@ -12,11 +15,13 @@ import io
 import logging
 import re
 import sys
+import warnings
 import zipfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from pypdf import PdfReader
@@ -41,6 +46,24 @@ WORKBOOK_SIGNATURES = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _MAX_SEARCHED_BYTES = 20 << 20
 _FORMULA_WITHOUT_RESULT = rb'<c (?![^<>]*t="str")[^<>]*><f[^<>]*>[^<]*</f>(<v ?/>|<v></v>)?</c>'
+_ODS_TABLE = "{urn:oasis:names:tc:opendocument:xmlns:table:1.0}"
+_ODS_TYPE = "{urn:oasis:names:tc:opendocument:xmlns:office:1.0}value-type"
+_MAX_COLUMNS = 1 << 14
+_NO_LAYOUT = (
+    "[The sheet's formats cannot be read from here on: numbers lack their currencies and leading"
+    " zeros, and hidden rows are not marked.]"
+)
+
+
+class _Layout(NamedTuple):
+    """The appearance of the rows from `first` to `last`. Rows count from 1, and columns from 0."""
+
+    first: int
+    last: int
+    is_hidden: bool
+    hidden_columns: list[int]
+    formats: dict[int, str]  # Excel's number formats, by column.
+    texts: dict[int, str]  # The texts of the numbers, if the file has those instead.
 
 
 def is_pdf(content: bytes | bytearray) -> bool:
@@ -101,11 +124,13 @@ def _convert_workbook(content: bytes) -> Iterator[str]:
         )
     sheets = workbook.sheets_metadata
     omitted_count = 0
+    list_layouts = _open_layouts(content)
     for index, metadata in enumerate(sheets):
         hidden = "" if metadata.visible == calamine.SheetVisibleEnum.Visible else ", hidden"
         label = f"Sheet {index + 1} of {len(sheets)} ({_format_cell(metadata.name)}{hidden})"
         try:
-            yield from _convert_sheet(workbook.get_sheet_by_index(index), label)
+            sheet = workbook.get_sheet_by_index(index)
+            yield from _convert_sheet(sheet, label, _guard_layouts(list_layouts, metadata.name))
         except calamine.CalamineError, OSError:
             omitted_count += 1
             yield f"[{label} is omitted, because it is damaged, too large or no table.]"
@@ -129,17 +154,163 @@ def _lacks_formula_results(content: bytes) -> bool:
     return False
 
 
-def _convert_sheet(sheet: CalamineSheet, label: str) -> Iterator[str]:
+def _open_layouts(content: bytes) -> Callable[[str], Iterator[_Layout]]:
+    """Return a function that lists the layouts of a sheet, given its name. That may raise."""
+    if not content.startswith(b"PK"):
+        return partial(_list_xls_layouts, cache(partial(_open_xls, content)))
+    if b"META-INF/manifest.xml" in content:
+        return partial(_list_ods_layouts, content)
+    return partial(_list_xlsx_layouts, cache(partial(_open_xlsx, content)))
+
+
+def _guard_layouts(
+    list_layouts: Callable[[str], Iterator[_Layout]], name: str
+) -> Iterator[_Layout | None]:
+    """Yield a sheet's layouts, and then None if the rest cannot be read."""
+    try:
+        yield from list_layouts(name)
+    except Exception:  # noqa: BLE001 - the libraries have no common error, and the values remain
+        yield None
+
+
+def _open_xlsx(content: bytes) -> Any:
+    # openpyxl would load numpy, whose threads the limits forbid.
+    sys.modules["numpy"] = None  # type: ignore[assignment]
+    import openpyxl
+    from openpyxl.styles.numbers import BUILTIN_FORMATS
+
+    # The library's copy of the accounting format lacks its semicolons.
+    BUILTIN_FORMATS[44] = BUILTIN_FORMATS[42].replace("##0", "##0.00")
+    return openpyxl.load_workbook(io.BytesIO(content), read_only=True, keep_links=False)
+
+
+def _list_xlsx_layouts(open_workbook: Callable[[], Any], name: str) -> Iterator[_Layout]:
+    sheet = open_workbook()[name]
+    from openpyxl.cell.read_only import ReadOnlyCell
+    from openpyxl.worksheet._reader import WorkSheetParser
+
+    # Only this parser gives hidden rows without loading the whole sheet.
+    parser = WorkSheetParser(sheet._get_source(), sheet._shared_strings, data_only=True)
+    hidden_columns = None
+    for number, cells in parser.parse():
+        if hidden_columns is None:  # The columns precede the first row.
+            hidden_columns = [
+                index
+                for column in parser.column_dimensions.values()
+                if column.get("hidden") in ("1", "true")
+                for index in range(int(column["min"]) - 1, min(int(column["max"]), _MAX_COLUMNS))
+            ]
+        is_hidden = parser.row_dimensions.pop(str(number), {}).get("hidden") in ("1", "true")
+        formats = {
+            cell["column"] - 1: ReadOnlyCell(sheet, **cell).number_format
+            for cell in cells
+            if cell["style_id"] and cell["value"] is not None
+        }
+        yield _Layout(number, number, is_hidden, hidden_columns, formats, {})
+
+
+def _open_xls(content: bytes) -> Any:
+    import xlrd
+
+    return xlrd.open_workbook(file_contents=content, formatting_info=True, logfile=io.StringIO())
+
+
+def _list_xls_layouts(open_workbook: Callable[[], Any], name: str) -> Iterator[_Layout]:
+    book = open_workbook()
+    sheet = book.sheet_by_name(name)
+    hidden_columns = [index for index, column in sheet.colinfo_map.items() if column.hidden]
+    for index in range(sheet.nrows):
+        is_hidden = index in sheet.rowinfo_map and bool(sheet.rowinfo_map[index].hidden)
+        formats = {
+            column: book.format_map[book.xf_list[cell.xf_index].format_key].format_str or "General"
+            for column, cell in enumerate(sheet.row(index))
+        }
+        yield _Layout(index + 1, index + 1, is_hidden, hidden_columns, formats, {})
+
+
+def _list_ods_layouts(content: bytes, name: str) -> Iterator[_Layout]:
+    """Yield the layouts of an ods file, which stores the text of each cell beside its value."""
+    from xml.etree.ElementTree import Element, iterparse
+
+    def count(element: Element, kind: str) -> int:
+        return int(element.get(f"{_ODS_TABLE}number-{kind}-repeated", 1))
+
+    is_wanted, last, column_count = False, 0, 0
+    hidden_columns: list[int] = []
+    source = zipfile.Path(io.BytesIO(content), "content.xml").open("rb")
+    for event, element in iterparse(source, ("start", "end")):
+        tag = element.tag.removeprefix(_ODS_TABLE)
+        is_hidden = element.get(f"{_ODS_TABLE}visibility", "visible") != "visible"
+        if tag == "table":
+            if is_wanted:
+                return
+            is_wanted = element.get(f"{_ODS_TABLE}name") == name
+        elif is_wanted and (event, tag) == ("end", "table-column"):
+            start, column_count = column_count, column_count + count(element, "columns")
+            hidden_columns += range(start, min(column_count, _MAX_COLUMNS)) if is_hidden else ()
+        elif is_wanted and (event, tag) == ("end", "table-row"):
+            texts, end = {}, 0
+            for cell in element:
+                start, end = end, min(end + count(cell, "columns"), _MAX_COLUMNS)
+                if cell.get(_ODS_TYPE) in ("currency", "float", "percentage"):
+                    for paragraph in cell.findall("{*}p"):
+                        texts |= dict.fromkeys(range(start, end), "".join(paragraph.itertext()))
+            first, last = last + 1, last + count(element, "rows")
+            yield _Layout(first, last, is_hidden, hidden_columns, {}, texts)
+        if (event, tag) == ("end", "table-row"):
+            element.clear()
+
+
+def _convert_sheet(
+    sheet: CalamineSheet, label: str, layouts: Iterator[_Layout | None]
+) -> Iterator[str]:
     if sheet.start is None or sheet.end is None:
         yield f"[{label} is empty.]"
         return
     yield f"[{label} ends in row {sheet.end[0] + 1}. Each line starts with its row's number.]"
     indent = "\t" * (sheet.start[1] + 1)  # The first cell after the number is in column A.
+    plain = _Layout(sys.maxsize, sys.maxsize, False, [], {}, {})
+    upcoming = next(layouts, plain)
+    used_columns = {*range(sheet.start[1], sheet.end[1] + 1)}
+    if upcoming and (hidden := sorted(used_columns.intersection(upcoming.hidden_columns))):
+        yield f"[Hidden columns: {', '.join(map(_name_column, hidden))}.]"
     rows: Iterator[list[Any]] = sheet.iter_rows(preserve_errors=True)
     for number, row in enumerate(rows, 1):
-        if row.count("") < len(row):
-            line = "\t".join(map(_format_cell, row)).rstrip("\t")
-            yield f"{number}{indent}{line}"
+        if row.count("") == len(row):
+            continue
+        while upcoming and upcoming.last < number:
+            upcoming = next(layouts, plain)
+        if upcoming is None:
+            upcoming = plain
+            yield _NO_LAYOUT
+        layout = upcoming if upcoming.first <= number else plain
+        cells = (
+            _show_cell(value, layout, index) for index, value in enumerate(row, sheet.start[1])
+        )
+        line = "\t".join(cells).rstrip("\t")
+        yield f"{number}{' [hidden]' * layout.is_hidden}{indent}{line}"
+
+
+def _name_column(index: int) -> str:
+    return (_name_column(index // 26 - 1) if index >= 26 else "") + chr(ord("A") + index % 26)
+
+
+def _show_cell(value: object, layout: _Layout, column: int) -> str:
+    """Return a cell as its user sees it. A date stays in ISO 8601, which no reader can mistake."""
+    if column in layout.texts:
+        return _format_cell(layout.texts[column])
+    code = layout.formats.get(column, "General")
+    is_number = type(value) in (int, float, datetime.timedelta)
+    is_formatted = is_number or (type(value) is str and value and "@" in code)
+    if not is_formatted or code.lower() in ("general", "@"):
+        return _format_cell(value)
+    from xlfmt import format_value
+
+    number = value / datetime.timedelta(days=1) if isinstance(value, datetime.timedelta) else value
+    try:
+        return " ".join(format_value(number, code).split())  # The padding only aligns columns.
+    except _DATA_ERRORS:
+        return _format_cell(f"{_format_cell(value)} [in the format {code}]")
 
 
 def _format_cell(value: object) -> str:
@@ -170,6 +341,7 @@ def main() -> None:
     """Print the text of the standard input, or exit with one of the codes above."""
     sys.path += sys.argv[1:]
     logging.disable()
+    warnings.simplefilter("ignore")
     _limit_resources()
     output = sys.stdout.buffer
     output.write(READY)

@@ -5,11 +5,14 @@ from __future__ import annotations
 import io
 import socket
 import sys
+import zipfile
 import zlib
 from pathlib import Path
 
+import openpyxl
 import pypdf
 import pytest
+import xlwt
 
 from peer import Turn
 from peer.agents import documents
@@ -20,7 +23,7 @@ from peer.platform import document_parser as parser
 from peer.platform.programs import find_program
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.agent_machines import create_laptop
-from tests.support.documents import build_pdf, build_xlsx, draw_text
+from tests.support.documents import build_pdf, build_xlsx, draw_text, pack_files
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
@@ -51,6 +54,79 @@ def test_cells_keep_their_rows_and_columns_and_a_missing_result_is_marked() -> N
     lines = extract(build_xlsx(cells))
     assert lines[1:3] == ["2\t\ta b\t0.3", "4\t\t\t4111111111111111"]
     assert len(extract(build_xlsx(cells | {"C5": "=C2*2"}))) == len(lines) + 1
+
+
+FORMATTED = [
+    (1067, "00000", "01067"),
+    (40, "0 [$€-407]", "40 €"),
+    (40, "[$£-809]0", "£40"),
+    (-1234.5, '"$"#,##0.00_);\\("$"#,##0.00\\)', "($1,234.50)"),
+    (0.125, "0.0%", "12.5%"),
+    (1.5, "[h]:mm", "36:00"),
+    (46000, "dd/mm/yyyy", "2025-12-09"),
+]
+
+
+def build_formatted_xlsx() -> bytes:
+    book = openpyxl.Workbook()
+    sheet = book.create_sheet("Orders")
+    for column, (value, code, _) in enumerate(FORMATTED, 2):
+        sheet.cell(2, column, value).number_format = code
+    sheet["B4"] = "old"
+    sheet.row_dimensions[4].hidden = sheet.column_dimensions["C"].hidden = True
+    book.save(output := io.BytesIO())
+    return output.getvalue()
+
+
+def build_formatted_xls() -> bytes:
+    book = xlwt.Workbook()
+    book.add_sheet("Empty")
+    sheet = book.add_sheet("Orders")
+    for column, (value, code, _) in enumerate(FORMATTED, 1):
+        sheet.write(1, column, value, xlwt.easyxf(num_format_str=code))
+    sheet.write(3, 1, "old")
+    sheet.row(3).hidden = sheet.col(2).hidden = True
+    book.save(output := io.BytesIO())
+    return output.getvalue()
+
+
+def build_formatted_ods() -> bytes:
+    cell = '<table:table-cell office:value-type="{}" {}><text:p>{}</text:p></table:table-cell>'
+    cells = "".join(
+        cell.format("float", f'office:value="{value}"', shown) for value, _, shown in FORMATTED
+    )
+    row = "<table:table-row {}><table:table-cell/>{}</table:table-row>"
+    rows = [("", ""), ("", cells), ("", "")]
+    rows += [('table:visibility="filter"', cell.format("string", "", "old"))]
+    namespaces = " ".join(
+        f'xmlns:{name}="urn:oasis:names:tc:opendocument:xmlns:{name}:1.0"'
+        for name in ("office", "table", "text")
+    )
+    content = (
+        f'<office:document-content {namespaces}><table:table table:name="Orders">'
+        '<table:table-column table:number-columns-repeated="2"/>'
+        '<table:table-column table:visibility="collapse"/>'
+        f"{''.join(row.format(*each) for each in rows)}</table:table></office:document-content>"
+    )
+    kind = "application/vnd.oasis.opendocument.spreadsheet"
+    return pack_files({"mimetype": kind, "META-INF/manifest.xml": "<a/>", "content.xml": content})
+
+
+@pytest.mark.parametrize("build", [build_formatted_xlsx, build_formatted_xls, build_formatted_ods])
+def test_cells_read_as_their_user_sees_them_and_hidden_ones_are_marked(build) -> None:
+    """FILES-5."""
+    shown = "\t".join(shown for *_, shown in FORMATTED)
+    lines = [line for line in extract(build()) if line != documents._UNCONFINED]
+    assert lines[-3:] == ["[Hidden columns: C.]", f"2\t\t{shown}", "4 [hidden]\t\told"]
+
+
+def test_unreadable_formats_leave_the_values_and_a_remark() -> None:
+    """FILES-5."""
+    with zipfile.ZipFile(io.BytesIO(build_formatted_xlsx())) as archive:
+        files = {name: archive.read(name) for name in archive.namelist()}
+    lines = extract(pack_files(files | {"[Content_Types].xml": b"<Types/>"}))
+    assert "formats cannot be read" in lines[2]
+    assert lines[3].startswith("2\t\t1067\t40\t")
 
 
 @pytest.mark.parametrize(

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import io
+import string
 import zipfile
 import zlib
+from collections.abc import Mapping
 
 _SCHEMAS = "http://schemas.openxmlformats.org"
 
@@ -40,7 +42,7 @@ def draw_text(text: str) -> bytes:
 
 def build_xlsx(cells: dict[str, str | float]) -> bytes:
     """Return a workbook with one sheet, given its cells by name. A text with `=` is a formula."""
-    rows = ""
+    rows: dict[str, str] = {}
     for name, value in cells.items():
         if not isinstance(value, str):
             cell = f'<c r="{name}"><v>{value}</v></c>'
@@ -48,16 +50,28 @@ def build_xlsx(cells: dict[str, str | float]) -> bytes:
             cell = f'<c r="{name}"><f>{value[1:]}</f><v/></c>'
         else:
             cell = f'<c r="{name}" t="inlineStr"><is><t>{value}</t></is></c>'
-        rows += f"<row>{cell}</row>"
+        number = name.lstrip(string.ascii_uppercase)
+        rows[number] = rows.get(number, "") + cell
+    data = "".join(f'<row r="{number}">{row}</row>' for number, row in rows.items())
     relation = f"{_SCHEMAS}/officeDocument/2006/relationships"
     links = '<Relationships><Relationship Id="r1" Type="{}" Target="{}"/></Relationships>'
-    files = {
-        "_rels/.rels": links.format(f"{relation}/officeDocument", "xl/workbook.xml"),
-        "xl/_rels/workbook.xml.rels": links.format(f"{relation}/worksheet", "worksheets/1.xml"),
-        "xl/workbook.xml": f'<workbook xmlns:r="{relation}"><sheets>'
-        '<sheet name="Ledger" sheetId="1" r:id="r1"/></sheets></workbook>',
-        "xl/worksheets/1.xml": f"<worksheet><sheetData>{rows}</sheetData></worksheet>",
-    }
+    main = f'xmlns="{_SCHEMAS}/spreadsheetml/2006/main"'
+    kind = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet.main+xml"
+    return pack_files(
+        {
+            "[Content_Types].xml": f'<Types><Override PartName="/xl/workbook.xml"'
+            f' ContentType="{kind}"/></Types>',
+            "_rels/.rels": links.format(f"{relation}/officeDocument", "xl/workbook.xml"),
+            "xl/_rels/workbook.xml.rels": links.format(f"{relation}/worksheet", "worksheets/1.xml"),
+            "xl/workbook.xml": f'<workbook {main} xmlns:r="{relation}"><sheets>'
+            '<sheet name="Ledger" sheetId="1" r:id="r1"/></sheets></workbook>',
+            "xl/worksheets/1.xml": f"<worksheet {main}><sheetData>{data}</sheetData></worksheet>",
+        }
+    )
+
+
+def pack_files(files: Mapping[str, str | bytes]) -> bytes:
+    """Return a zip archive."""
     output = io.BytesIO()
     with zipfile.ZipFile(output, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, text in files.items():
