@@ -93,7 +93,8 @@ def _split_front_matter(text: str) -> tuple[str, str]:
             f"its front matter is longer than {_MAX_FRONT_MATTER_CHARS:,} characters",
             "move the text below it",
         )
-    return parts[1], parts[2].strip()
+    # A text that is copied from a web page has no-break spaces, which YAML takes for letters.
+    return parts[1].replace("\xa0", " "), parts[2].strip()
 
 
 def _load_fields(front_matter: str) -> dict[str, Any]:

@@ -204,3 +204,8 @@ def test_conflict_copy_is_left_out_of_the_prompt_and_reported(tmp_path: Path, ma
         omissions = list_omissions(config, with_minor=with_minor)
         reported = [each.subject for each in omissions if "conflict copy" in each.problem]
         assert sorted(reported) == sorted(copies)
+
+
+def test_skill_with_no_break_spaces_in_its_front_matter_is_listed(tmp_path: Path) -> None:
+    write_files(tmp_path, {"skills/pay/SKILL.md": "---\ndescription:\xa0Pay\xa0it\n---\nPay."})
+    assert Workspace(str(tmp_path)).skills == {"skills/pay/SKILL.md": "Pay it"}
