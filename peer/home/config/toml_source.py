@@ -37,6 +37,8 @@ _UNQUOTED = (
 )
 # A pattern for tomllib's message, one for the line, and the problem with its fix.
 _CAUSES = (
+    ("", r"^\s*(```|~~~)", ("it has the fence of a Markdown block", "remove both such lines")),
+    ("", "^(<{7}|={7}|>{7})", ("it has the marker of a merge conflict", "keep one version")),
     ("immutable namespace", "", _MIXED_LIST),
     ("^Cannot |^Duplicate ", "", ("the key or table is defined twice", "keep one of them")),
     ("^Unescaped|^Invalid hex|^Escaped", "", _BACKSLASH),

@@ -41,6 +41,8 @@ MISTAKES = [
     ("jobs = [{ cost = 2,50 }]", 2, "comma"),
     ('[[jobs]]\ntext = ""\ncost = "2,50"', 4, "without a comma, as in cost = 2.5"),
     ('text = "a"\ntext = "b"', 3, "defined twice"),
+    ('```toml\ntext = "a"\n```', 2, "Markdown"),
+    ("<<<<<<< HEAD", 2, "merge conflict"),
     ("text = 6h", 2, "without quotes"),
     ('\ntext = """a\n\n', 3, "no closing quote"),
     ('text = [\n"a",', 2, "closing bracket"),
