@@ -111,7 +111,8 @@ def test_agent_and_verification_command_of_a_remote_task_cannot_escape_the_sandb
         commit_all(repository)
         engine = account.base / "engine.sh"
         engine.write_text(
-            f"{targets.command}\necho 2 > price\ngit commit -qam Raise && echo committed"
+            f"{targets.command}\necho 2 > /tmp/x && mv /tmp/x price\n"
+            "git commit -qam Raise && echo committed"
         )
         account("config", "set", "engines.script", f"sh {engine}", "--as", "scout")
         account("config", "set", "work.normal", "script", "--as", "scout")
@@ -157,6 +158,7 @@ def test_default_sandbox_runs_python_but_no_variable_opens_it(
             fetch_through_proxy("127.0.0.1", port): "REACHED 403",
             f"cat {diary} {key} {account.base}/link/diary {account.share}/*.json": "",
             f"cat {other_login}": "",
+            f"for folder in {home} /tmp /dev; do touch $folder/lost && echo $folder; done": "",
             "echo $BUILD_FLAVOUR $PIP_INDEX_URL": "https://mirror.example.org/simple",
             f"{kernel}; unshare -Upf --mount-proc sh -c '{kernel}'": "",
         }
