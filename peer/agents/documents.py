@@ -79,12 +79,14 @@ def extract_text(chunks: Iterable[bytes], *, needs_sandbox: bool) -> str:
         return _convert(content, needs_sandbox=needs_sandbox)
     is_cut = len(content) > MAX_TEXT_BYTES
     decoded = decode_bytes(bytes(content[:MAX_TEXT_BYTES]), is_cut=is_cut)
-    if decoded.is_binary:
+    if not decoded.text.strip():
+        raise SomaError("the file is empty", _OTHER_COPY)
+    if not decoded.is_legible:
         raise SomaError(
             "the file is neither text, a PDF file nor a spreadsheet (xlsx, xls or ods)",
             "read an image directly, or ask its sender for another format",
         )
-    text = re.sub(r"\r\n?", "\n", decoded.text)
+    text = re.sub(r"\r\n?", "\n", decoded.text).replace("\0", "")
     text = decoded._replace(
         text=text[: text.rfind("\n") + 1 or None] if is_cut else text
     ).annotate()

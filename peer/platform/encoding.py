@@ -23,6 +23,7 @@ _BYTE_ORDER_MARKS = {
 # A declaration that can be read as ASCII is not in UTF-16, even if it says so.
 _DECLARATION = rb"""(?i)<(?:\?xml[^<>]*encoding|meta[^<>]*charset)\s?=\s?["']?(?!utf-?16)([\w-]+)"""
 _MAX_DECLARATION_OFFSET_BYTES = 20_000
+_SNIFFED_CHARS = 8_192
 _MAX_SAMPLE_WORDS = 10_000
 # A few names fit several Latin code pages about equally well, and this one is the most common.
 _WEIGHTS: dict[str | None, float] = {"cp1252": 2.5}
@@ -46,6 +47,13 @@ class DecodedText(NamedTuple):
         if self.is_damaged:
             return f"some bytes are not valid {self.encoding}, and were replaced"
         return ""
+
+    @property
+    def is_legible(self) -> bool:
+        """Whether it is text, or nearly so: exports and crashes leave null characters in text."""
+        null_count = self.text.count("\0")
+        is_sparse = 0 < 20 * null_count < len(self.text) and not self.is_damaged
+        return not self.is_binary or is_sparse or self.text.find("\0") >= _SNIFFED_CHARS
 
     def annotate(self) -> str:
         """Return the text, with any remark in square brackets on a last line."""

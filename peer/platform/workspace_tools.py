@@ -36,7 +36,6 @@ MAX_FILE_BYTES = 16 << 20
 MAX_IMAGE_BYTES = 3_750_000  # 5 MB in Base64.
 FILE_TIMEOUT_S = 60
 _MAX_MATCH_CHARS = 300
-_SNIFFED_CHARS = 8_192
 _KEEP_BYTES = "surrogateescape"  # The error handler with which invalid bytes survive an edit.
 _SKIPPED_DIRECTORIES = (".git", ".venv", "__pycache__", "node_modules")
 _IMAGE_SIGNATURE = re.compile(
@@ -88,7 +87,7 @@ class WorkspaceTools:
                 raise ToolError(f"{path} has over {MAX_IMAGE_BYTES} bytes; read a smaller copy")
             return Image(f"data:image/{match.lastgroup};base64,{b64encode(content).decode()}")
         decoded = decode_bytes(content)
-        if _is_binary(decoded) or content.startswith(b"%PDF-"):
+        if not decoded.is_legible or content.startswith(b"%PDF-"):
             hint = "for a PDF file or a spreadsheet, use `read_document` if you have that tool"
             raise ToolError(f"{path} is a binary file of {len(content)} bytes; {hint}")
         lines = _split_lines(decoded.text)
@@ -112,7 +111,7 @@ class WorkspaceTools:
         """Create or replace a file, with its parent directories."""
         content = content.encode(errors="replace").decode()
         previous = decode_bytes(self._read_content(path) if os.path.isfile(path) else b"")
-        if _is_binary(previous):
+        if not previous.is_legible:
             raise ToolError(f"{path} is a binary file; write to another path")
         seen = self._seen.get(os.path.realpath(path))
         # A repeated call finds its own content.
@@ -276,11 +275,6 @@ class _BoundedOutput:
         start = decode_bytes(content[:middle], is_cut=True).annotate()
         end = decode_ending(content[middle:], content).annotate()
         return f"{start}\n[{self._omitted_bytes} bytes omitted]\n{end}"
-
-
-def _is_binary(decoded: DecodedText) -> bool:
-    """Return whether a file is no text. A log may have null characters far down, from a crash."""
-    return decoded.is_binary and decoded.text.find("\0") < _SNIFFED_CHARS
 
 
 def _split_lines(text: str) -> list[str]:

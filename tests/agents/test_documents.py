@@ -155,7 +155,11 @@ def test_text_is_read_in_any_encoding_and_a_guess_has_a_remark(encoding: str) ->
     assert ["guessed as cp1252" in line for line in lines[2:]] == [True] * (encoding == "cp1252")
 
 
-def test_other_binary_file_is_an_error() -> None:
+def test_binary_or_empty_file_is_an_error_but_a_stray_null_character_is_not() -> None:
+    """FILES-5."""
+    assert extract("Name;Amount\nMüller\0;40".encode()) == ["Name;Amount", "Müller;40"]
+    with pytest.raises(SomaError, match="is empty"):
+        extract(b"")
     with pytest.raises(SomaError, match="neither text"):
         extract(b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR")
 
