@@ -111,8 +111,8 @@ def test_task_on_another_machine_stops_and_can_be_retried(machines: Machines) ->
     assert laptop("task", "show", task, "--json").json["state"] == "failed"
     settle(server)
     laptop("task", "retry", task)
-    for cli in (laptop, server, laptop, server, laptop):
-        settle(cli)
+    for released in (laptop, server, laptop, server, laptop):
+        settle(released)
     assert laptop("task", "show", task, "--json").json["state"] == "done"
 
 
