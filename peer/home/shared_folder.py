@@ -50,7 +50,11 @@ def get_extra_time_ms(share: Share) -> int:
 
 
 def call_with_timeout[T](
-    operation: Callable[[], T], timeout_s: float | None = None, *, share: Share | None = None
+    operation: Callable[[], T],
+    timeout_s: float | None = None,
+    *,
+    share: Share | None = None,
+    should_wait: Callable[[], bool] = bool,
 ) -> T:
     """Run a shared-folder operation in a thread, and abandon it if it does not finish in time.
 
@@ -58,6 +62,7 @@ def call_with_timeout[T](
         operation: The operation to run.
         timeout_s: The timeout. The default is `DEFAULT_TIMEOUT_S`.
         share: The shared folder that the operation uses. A git remote gets more time.
+        should_wait: Extends the timeout for as long as it returns True.
 
     Raises:
         ShareUnavailableError: The operation timed out.
@@ -76,6 +81,8 @@ def call_with_timeout[T](
     thread.start()
     extra_s = 0 if share is None else get_extra_time_ms(share) / 1000
     thread.join((DEFAULT_TIMEOUT_S if timeout_s is None else timeout_s) + extra_s)
+    while thread.is_alive() and should_wait():
+        thread.join(0.1)
     if results:
         return results[0]
     raise errors[0] if errors else ShareTimeoutError("the shared folder is not responding")
@@ -350,6 +357,28 @@ class DeadlineShare(WatchdogShare):
             lambda: super(DeadlineShare, self).run_operation(verb, path, operation),
             max(remaining_ms, 0) / 1000,
         )
+
+
+class _TimeoutShare(WatchdogShare):
+    """A `Share` wrapper that abandons a stalled operation, and fails at once until that returns."""
+
+    def run_operation[T](self, verb: str, path: str, operation: Callable[[], T]) -> T:
+        """Run a shared-folder operation in a thread; see `DeadlineShare.run_operation`."""
+        if not self._is_responsive():
+            raise ShareTimeoutError("the shared folder is not responding")
+        tracked = partial(super().run_operation, verb, path, operation)
+        return call_with_timeout(tracked, should_wait=self._is_responsive)
+
+    def _is_responsive(self) -> bool:
+        return self.stalled_ms() < 2 * DEFAULT_TIMEOUT_S * 1000
+
+
+def guard_without_exit(share: Share, location: str, clock: Clock) -> WatchdogShare:
+    """Wrap a shared folder for a process that must go on, and stop agents, while a drive hangs.
+
+    A URL's requests have their own timeouts, which may be longer.
+    """
+    return start_watchdog(share, clock) if is_url(location) else _TimeoutShare(share, clock)
 
 
 def start_watchdog(share: Share, clock: Clock) -> WatchdogShare:

@@ -39,7 +39,7 @@ _NAMING_COMMANDS = ("init", "join", "network create", "setup")
 # These commands do not advance unfinished joins first. They do so themselves, must not be delayed,
 # or may be meant to keep a joiner out.
 _COMMANDS_THAT_SKIP_JOINS = (
-    *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
+    *("join", "setup", "tick", "run", "uninstall", "config", "halt", "help", "demo"),
     *("mcp", "member revoke", "simulate", "steward reset"),
 )
 # These need no identity in a framework's shell. A hook must still check for a halt there.
@@ -191,7 +191,6 @@ def _should_advance_joins() -> bool:
     return not (
         os.environ.get("PEER_TASK")
         or matches_command(command_path, _COMMANDS_THAT_SKIP_JOINS + list_commands_with("urgent"))
-        or (command_path == "halt" and not context.params["scope"])
     )
 
 

@@ -19,7 +19,7 @@ from peer.home import keychain, keys, lock
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.local_peer import open_peer
 from peer.home.secret_files import clean_pasted_secret
-from peer.home.shared_folder import open_share, start_watchdog
+from peer.home.shared_folder import guard_without_exit, open_share, start_watchdog
 from peer.home.storage.paths import expand_user_path
 from peer.home.validation import parse_scope
 from peer.interfaces.cli.invocation import Invocation
@@ -129,6 +129,7 @@ def open_signing_with_ring(
     *,
     read_only: bool = False,
     allow_offline: bool = False,
+    is_halt: bool = False,
 ) -> SigningSession:
     """Open a session that signs documents as a steward, with keys that are already loaded.
 
@@ -139,13 +140,17 @@ def open_signing_with_ring(
         invocation: Selects the steward.
         ring: The steward's keys.
         read_only: Skip the lock and the follow-up work on exit.
-        allow_offline: Allow signing while the shared folder is unavailable, as halts need to.
+        allow_offline: Allow signing while the shared folder is unavailable, as a reset needs to.
+        is_halt: Also wait neither for a hung folder, nor for another command that it blocks.
     """
     folder, identity = invocation.steward()
-    if not read_only:
+    # A halt builds on no other document.
+    if not read_only and (not is_halt or keys.has_next_key(folder)):
         hold_signing_lock(folder, identity.name)
     clock = SystemClock()
-    share = start_watchdog(open_share(identity.share, identity.name, home=invocation.home), clock)
+    backend = open_share(identity.share, identity.name, home=invocation.home)
+    guard = partial(guard_without_exit, location=identity.share) if is_halt else start_watchdog
+    share = guard(backend, clock=clock)
     signing = SigningSession(
         invocation.home,
         identity,
@@ -155,7 +160,7 @@ def open_signing_with_ring(
         ring.unlock,
         SystemEntropy(),
         print_signing_preview,
-        allow_offline=allow_offline,
+        allow_offline=allow_offline or is_halt,
     )
     if root_key_folder := click.get_current_context().meta.get(_ROOT_KEY_FOLDER_KEY):
         signing.root_signer = ring.unlock_offline_key(root_key_folder)

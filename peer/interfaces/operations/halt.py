@@ -11,9 +11,15 @@ from peer.home.validation import parse_duration_ms
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Line, Param
 from peer.interfaces.views.hooks import ViewHooks
-from peer.membership.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
+from peer.membership.stewards.halts import (
+    covers_linked_clusters,
+    detach_from_folder,
+    resolve_scope,
+    sign_halt,
+)
 from peer.membership.stewards.signing import SigningSession
 from peer.platform.shell import quote_argument
+from soma_protocol.errors import HomeError, NotFoundError
 from soma_protocol.names import describe_scope
 
 
@@ -40,7 +46,10 @@ def halt(
         duration: Length of the halt, such as 90m or 12h. Without it, until `peer resume`.
     """
     duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
-    target = resolve_scope(signing, scope, _iter_clusters(signing))
+    try:
+        target = resolve_scope(detach_from_folder(signing), scope)
+    except HomeError, NotFoundError:  # The member or the cluster may be new.
+        target = resolve_scope(signing, scope, _iter_clusters(signing))
     order = sign_halt(signing, target, reason, duration_ms)
     state = "halted" if duration is None else f"paused for {duration}"
     outcome = f"{describe_scope(target)} is {state}"

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import dataclasses
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain
+from typing import NamedTuple
 
+from peer.membership.stewards.known_admissions import read_verified_documents
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol import canonical, limits
-from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, ShareError, UsageError
 from soma_protocol.governance.documents import (
+    DELEGATION,
     LINK_ROLE_PREFIX,
     ORDER,
+    ROOT,
     ROSTER,
     Order,
     scope_contains,
 )
 from soma_protocol.governance.verify import StewardDocument
+from soma_registry.memory import MemoryShare
 
 
 def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterable[str] = ()) -> str:
@@ -73,6 +80,8 @@ def sign_halt(
 ) -> StewardDocument:
     """Sign and publish an order that stops all peers within a scope from acting and sending.
 
+    With `allow_offline`, the order is stored at home before the folder is touched (HALT-11).
+
     Args:
         signing: The steward's session.
         scope: The peer, cluster or region to stop, or `*` for the whole network.
@@ -89,7 +98,55 @@ def sign_halt(
         reason=reason,
         duration_ms=duration_ms,
     )
-    return signing.sign(body)
+    order = _store_at_home(signing, body)
+    try:
+        catalog = signing.load_catalog()
+    except ShareError:
+        if order is None or not signing.allow_offline:
+            raise
+        signing.is_offline = True
+        return order
+    # The folder may show that this home's stewards are outdated, as after a reset.
+    if order is None or not catalog.trust.authorizes(order.body, order.keys):
+        return signing.sign(body)
+    return signing.publish(order, catalog)
+
+
+class _HomeArchive(NamedTuple):
+    """A steward's archive, with the rights and the members that the home's peers know."""
+
+    signing: SigningSession
+
+    def store(self, document: StewardDocument) -> None:
+        self.signing.archive.store(document)
+
+    def read_all(self) -> Iterator[bytes]:
+        home, steward = self.signing.home, self.signing.identity
+        yield from self.signing.archive.read_all()
+        yield from read_verified_documents(home, steward, ROOT, DELEGATION, ROSTER)
+
+
+def detach_from_folder(signing: SigningSession) -> SigningSession:
+    """Return a session that knows only the home, and so cannot hang."""
+    share = MemoryShare()
+    share.gone = True
+    return dataclasses.replace(
+        signing, archive=_HomeArchive(signing), share=share, allow_offline=True
+    )
+
+
+def _store_at_home(signing: SigningSession, body: Order) -> StewardDocument | None:
+    """Put a halt into effect for the home's peers, or return None if that needs the folder."""
+    if not signing.allow_offline:
+        return None
+    local, signer = detach_from_folder(signing), signing.unlock()
+    with suppress(HomeError, HumanNeededError):  # The disk is full, or the rights are new.
+        catalog = local.load_catalog()
+        local.preview(body, catalog)
+        order = local.sign_and_verify(body, catalog.trust, [signer])
+        signing.archive.store(order)
+        return order
+    return None
 
 
 def _is_resume(document: StewardDocument) -> bool:

@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 from peer.home.storage import Home, open_home_in
 from peer.home.storage.paths import Identity, list_identities
 from soma_protocol.errors import HomeError, RuleError
-from soma_protocol.governance.documents import REVOCATION, Roster, Ticket
+from soma_protocol.governance.documents import Roster, Ticket
 from soma_protocol.governance.tickets import Admission
 from soma_protocol.governance.verify_tickets import verify_admission
 from soma_registry import ticket_files
@@ -27,11 +27,12 @@ def iter_local_peers(home: str, place: Roster | Identity) -> Iterator[tuple[Iden
                 yield identity, database
 
 
-def read_local_revocations(home: str, steward: Identity) -> Iterator[bytes]:
-    """Yield the revocations that the peers of a steward's cluster under a `PEER_HOME` verified."""
+def read_verified_documents(home: str, steward: Identity, *types: str) -> Iterator[bytes]:
+    """Yield the documents of some types that a steward's cluster's peers in a home verified."""
     for _, database in iter_local_peers(home, steward):
         with suppress(HomeError):
-            yield from (stored.data for stored in database.documents.list_by_type(REVOCATION))
+            for type_ in types:
+                yield from (stored.data for stored in database.documents.list_by_type(type_))
 
 
 class KnownAdmissions:

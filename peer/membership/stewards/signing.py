@@ -23,7 +23,7 @@ from peer.membership.stewards.describe import (
     describe_document,
     format_title,
 )
-from peer.membership.stewards.known_admissions import read_local_revocations
+from peer.membership.stewards.known_admissions import read_verified_documents
 from peer.membership.stewards.roster_keys import attach_cluster_key, is_encrypted
 from peer.membership.stewards.store import DocumentArchive, load_first_root
 from peer.membership.stewards.texts import TextKeys
@@ -43,7 +43,15 @@ from soma_protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from soma_protocol.governance.documents import CHARTER, ORDER, ROOT, ROSTER, Root, Roster
+from soma_protocol.governance.documents import (
+    CHARTER,
+    ORDER,
+    REVOCATION,
+    ROOT,
+    ROSTER,
+    Root,
+    Roster,
+)
 from soma_protocol.governance.remote_roster import scope_overlaps
 from soma_protocol.governance.texts import TextBody, has_texts, is_unreadable
 from soma_protocol.governance.trust import StewardBody, Trust, build_root_trust
@@ -245,7 +253,7 @@ class SigningSession:
             first_root = load_first_root(self.archive, self.identity.network)
         archived = list(self.archive.read_all())
         catalog = build_catalog(
-            chain(archived, read_local_revocations(self.home, self.identity)),
+            chain(archived, read_verified_documents(self.home, self.identity, REVOCATION)),
             share,
             first_root,
             self.clock.wall_ms(),

@@ -6,6 +6,7 @@ from peer.home.storage.paths import list_identities
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.cli.signing import open_key_ring, open_signing_with_ring
+from peer.interfaces.formatting.output import print_note
 from peer.interfaces.operations.halt import halt
 from soma_protocol.errors import NotFoundError
 
@@ -19,8 +20,16 @@ def _halt(invocation: Invocation, passphrase_file: str | None, **arguments: obje
         raise NotFoundError(
             f"{error}. To stop this machine's agents without a key, run `peer agent pause --all`"
         ) from error
-    signing = open_signing_with_ring(invocation, ring, allow_offline=True)
-    print_operation_result(invocation, halt.run(signing, arguments))
+    signing = open_signing_with_ring(invocation, ring, is_halt=True)
+    try:
+        result = halt.run(signing, arguments)
+    except NotFoundError:
+        if not (notes := invocation.advance_joins()):  # The scope may be a waiting joiner.
+            raise
+        for note in notes:
+            print_note(note)
+        result = halt.run(signing, arguments)
+    print_operation_result(invocation, result)
 
 
 command = build_command(halt, _halt)

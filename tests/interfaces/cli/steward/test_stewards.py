@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Event
 
 import pytest
 
+from soma_protocol.errors import ShareUnavailableError
+from soma_registry.folder import FolderShare
 from tests.support.governance.steward_cli import run_in_terminal
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -270,6 +273,32 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     peer("tick", "--as", "kay")
     peer("halt")
     assert "not confirmed yet by core, librarian, scout" in peer("status", "--as", "kay").stdout
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("scope", [(), ("core",)])
+def test_halt_is_in_effect_before_a_hung_folder_is_touched(
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch, scope: tuple[str, ...]
+) -> None:
+    """HALT-11."""
+    orders_at_first_read = []
+    is_back = Event()
+
+    def hang(*_: object) -> bytes:
+        orders_at_first_read.append(len([*peer.home.glob("stewards/*/documents/*order*")]))
+        is_back.wait()
+        raise ShareUnavailableError("the drive is gone")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
+        patch.setattr("peer.home.shared_folder.DEFAULT_TIMEOUT_S", 0.1)
+        patch.setattr(FolderShare, "read", hang)
+        assert "for the peers of this machine" in peer("halt", *scope).stdout
+        is_back.set()
+    assert orders_at_first_read == [1]
+    assert "halted" in peer("send", "--as", "core", "scout", "x", code=6).stderr
+    peer("resume")
+    peer("send", "--as", "core", "scout", "x")
 
 
 @pytest.mark.costly
