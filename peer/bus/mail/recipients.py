@@ -7,7 +7,7 @@ agent reaches its user under the name of their peer.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from peer.bus.mail.hooks import MailHooks, get_routing
@@ -23,6 +23,8 @@ from peer.trust.members import shares_inbox
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX
+from soma_protocol.messages import Alert, Answer, Item, Note, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
@@ -124,6 +126,41 @@ def check_remote_addresses(
 
     warnings = (describe_unknown_address(peer, address, refresh=refresh) for address in remote)
     return tuple(filter(None, warnings))
+
+
+def refuse_bridges(
+    peer: LocalPeer, items: Mapping[str, Sequence[Item]], parent_id: str | None
+) -> None:
+    """Raise `UsageError` for a message to a bridge, which has a cluster's name but no reader.
+
+    Only a message that a person has written as the bridge can be answered (LINK-200).
+
+    Args:
+        peer: The sender.
+        items: The items to send, by the address of their recipient.
+        parent_id: The item to which they reply.
+    """
+    for address, addressed in items.items():
+        if not any(isinstance(item.body, Note | Question | Answer | Alert) for item in addressed):
+            continue
+        name, _, cluster = address.partition("@")
+        member = get_authorization(peer).find_member(name)
+        if cluster not in ("", peer.identity.cluster):
+            from peer.trust.governance.remote_members import get_remote_member
+
+            member = get_remote_member(peer, address)
+        roles = member.roles if member else ()
+        if not (roles and all(role.startswith(LINK_ROLE_PREFIX) for role in roles)):
+            continue
+        parent = find_parent(peer, parent_id)
+        if parent is None or parent.author != address or parent.auto:
+            linked = roles[0].removeprefix(LINK_ROLE_PREFIX)
+            other = cluster if linked == peer.identity.cluster else linked
+            raise UsageError(
+                f"{peer.short_name(address)} is the bridge between {cluster} and {linked}, and "
+                "reads no messages, so nothing was sent",
+                f"name a member, as in NAME@{other}",
+            )
 
 
 def require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:

@@ -43,6 +43,7 @@ from peer.bus.mail.recipients import (
     find_parent,
     format_recipient,
     is_own_address,
+    refuse_bridges,
     require_encryption,
     resolve_recipients,
 )
@@ -593,6 +594,7 @@ def _send_composed(
             charter_rules.require_none_forbidden(peer, items, audience)
         full_windows = _list_full_windows(peer, audiences)
     warnings = check_remote_addresses(peer, audiences, refresh=reachable)
+    refuse_bridges(peer, composed, options.re)  # The check above has fetched their rosters.
     if options.re is None:  # A reply waits for its session, and its writer did not type the name.
         warnings += describe_unknown_sessions(peer, composed_by_recipient)
     scans: dict[str, _FolderScan | None] = dict.fromkeys(audiences)

@@ -55,6 +55,17 @@ def between(tmp_path: Path) -> Path:
     return tmp_path / "between"
 
 
+def test_message_to_the_name_of_a_linked_cluster_is_refused(
+    lab: Machine, plant: Machine, between: Path
+) -> None:
+    """LINK-200."""
+    link_via_folder(lab, plant, between)
+    for name in ("plant", "plant@lab", "lab@plant"):
+        for options in ((), ("--kind", "question")):
+            assert "NAME@plant" in lab("send", name, "Valves?", *options, code=2).stderr
+    lab("send", "manager@plant", "Valves?")
+
+
 def list_authors(machine: Machine, word: str) -> set[tuple[str, bool]]:
     """Return the author of each insight with a word, and whether it is unverified."""
     hits = machine("knowledge", "search", word, "--json").json["hits"]
