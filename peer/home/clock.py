@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import Protocol
 
 from peer.platform.system import read_boot_id
+from soma_protocol import HOUR_MS
 from soma_protocol.records import record
 
 
@@ -37,6 +38,15 @@ class ClockReading:
     monotonic_ms: int
     wall_ms: int
     boot_id: str
+
+
+def read_horizon_ms(clock: Clock) -> int:
+    """Return the wall-clock time after which a record's date must come from a wrong clock.
+
+    Such a record uses up no rule and no rate limit (AGE-20). The margin keeps an ordinary
+    correction of the clock from renewing one.
+    """
+    return clock.wall_ms() + HOUR_MS
 
 
 def read_clock(clock: Clock) -> ClockReading:

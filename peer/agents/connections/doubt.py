@@ -113,8 +113,7 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     if not has_all_calls:
         home.state.put(state_keys.CALLS_LOST_UNTIL, until_ms)
     home.state.put(state_keys.DOUBT_UNTIL, until_ms)
-    # The clock that dated the inputs may have been ahead.
-    home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", until_ms)
+    _redate_causes(home, until_ms)  # The clock that dated the inputs may have been ahead.
     home[RoutineStore].doubt_next_runs(with_reminders=not has_all_calls)
     store = home[CallStore]
     store.revoke_unused_approvals()
@@ -127,6 +126,18 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     for cause in home[TurnStore].list_causes("awaited"):
         if cause.kind == CALL and store.find(cause.subject) is None:
             home[TurnStore].save_cause(cause._replace(state="arrived"))
+
+
+def redate_doubt(agent: LocalPeer) -> None:
+    """Move a loss of records that is dated in the future to the present. Requires a transaction."""
+    home, now_ms = agent.home, agent.clock.wall_ms()
+    for key in (state_keys.DOUBT_UNTIL, state_keys.CALLS_LOST_UNTIL):
+        home.state.put_all({key: min(home.state.get(key), now_ms) or None})
+    _redate_causes(home, now_ms)
+
+
+def _redate_causes(home: Home, until_ms: int) -> None:
+    home.db.write("UPDATE turn_cause SET added_at = ?1 WHERE added_at > ?1", until_ms)
 
 
 def find_renewal_time(agent: LocalPeer) -> int:

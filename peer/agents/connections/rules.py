@@ -19,6 +19,7 @@ from peer.agents.definition.config import Condition, Connection, Rule
 from peer.agents.definition.editing import set_rule
 from peer.agents.definition.mailboxes import list_mailbox_risks
 from peer.agents.definition.rules import describe_rule, hash_rule
+from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
 from peer.trust.approvals.fields import format_value
@@ -36,7 +37,8 @@ def load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | N
 
 
 def _list_past_calls(agent: LocalPeer, connection: Connection) -> list[PastCall]:
-    return agent.home[CallStore].list_unasked(connection.name, agent.clock.wall_ms() - DAY_MS)
+    since_ms, until_ms = agent.clock.wall_ms() - DAY_MS, read_horizon_ms(agent.clock)
+    return agent.home[CallStore].list_unasked(connection.name, since_ms, until_ms)
 
 
 def describe_usage(agent: LocalPeer, connection: Connection, rule: str | Rule) -> str:

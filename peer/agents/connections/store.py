@@ -262,13 +262,14 @@ class CallStore(Store):
         rows = self._db.read(f"{sql} ORDER BY changed_at DESC, entry_id DESC", since_ms)
         return [StoredCall(*row) for row in rows]
 
-    def list_unasked(self, connection: str, since_ms: int) -> list[PastCall]:
+    def list_unasked(self, connection: str, since_ms: int, until_ms: int) -> list[PastCall]:
         """Return a connection's calls that a rule has let pass, and that may have taken effect."""
         rows = self._db.read(
             "SELECT rule_hash, connection, method, path, data, headers, uploads FROM call"
-            " WHERE changed_at > ? AND connection = ? AND rule_hash <> ''"
+            " WHERE changed_at > ? AND changed_at <= ? AND connection = ? AND rule_hash <> ''"
             " AND (send_count OR state = 'approved')",
             since_ms,
+            until_ms,
             connection,
         )
         return [PastCall(Call(*row[1:]), row[0]) for row in rows]

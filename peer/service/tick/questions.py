@@ -22,6 +22,7 @@ from peer.agents.turns.linked import accept_linked_question
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.home import ingest
 from peer.home.agent_facts import exports_insights, is_agent_home
+from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys, statistics
@@ -304,8 +305,9 @@ class _FollowUp:
         """Count this peer's reports of the last hour on one asker's questions."""
         if asker not in self._report_counts:
             since_ms = self._peer.clock.wall_ms() - HOUR_MS
+            horizon_ms = read_horizon_ms(self._peer.clock)
             self._report_counts[asker] = sum(
-                question.count_own_steps(since_ms)
+                question.count_own_steps(since_ms) - question.count_own_steps(horizon_ms)
                 for question in self.questions
                 if question.asker == asker
             )

@@ -18,6 +18,7 @@ import hashlib
 from collections.abc import Collection
 from typing import Final
 
+from peer.home.clock import read_horizon_ms
 from peer.home.extension_points import list_kinds_with
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -211,4 +212,5 @@ def _hash_rules(auth: Authorization) -> str:
 def is_within_auto_send_limit(peer: LocalPeer, audience: str) -> bool:
     """Return whether the hourly rate limit allows another automatic message to this recipient."""
     since_ms = peer.clock.wall_ms() - HOUR_MS
-    return peer.home.sent.count_automatic(audience, since_ms) < MAX_AUTO_SENDS_PER_HOUR
+    count = peer.home.sent.count_automatic(audience, since_ms, read_horizon_ms(peer.clock))
+    return count < MAX_AUTO_SENDS_PER_HOUR

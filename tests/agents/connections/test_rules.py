@@ -21,6 +21,7 @@ from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply
 from peer.agents.definition.config import Condition, Rule
 from peer.agents.runner.control import cancel_turn
+from peer.home.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Question
 from soma_protocol.records import replace
@@ -73,6 +74,30 @@ def test_unknown_call_counts_for_24_hours_and_a_refused_call_does_not(till: Till
     assert "2" in homes.list_open_calls(till.agent)[-1].exceeded_limit
     begin_request(till, 60_000)
     assert refund_order(till, 4) == "done"
+
+
+@pytest.mark.parametrize(("ahead_ms", "state"), [(400 * DAY_MS, "done"), (600_000, "held")])
+def test_calls_that_are_dated_in_the_future_use_up_a_rule_only_after_a_small_correction(
+    till: Till, ahead_ms: int, state: str
+) -> None:
+    """AGE-20."""
+    till.define(LIMITED)
+    till.office.clock.shift_wall_clock(ahead_ms)
+    assert [refund_order(till, order) for order in range(2)] == ["done", "done"]
+    till.office.clock.shift_wall_clock(-ahead_ms)
+    begin_request(till)
+    assert refund_order(till, 2) == state
+
+
+def test_loss_of_records_that_is_dated_in_the_future_blocks_a_rule_for_one_day(till: Till) -> None:
+    """AGE-20."""
+    till.define(LIMITED)
+    for key in (state_keys.DOUBT_UNTIL, state_keys.CALLS_LOST_UNTIL):
+        homes.set_value(till.agent, key, till.office.clock.wall_ms() + 400 * DAY_MS)
+    begin_request(till)
+    assert refund_order(till, 0) == "held"
+    begin_request(till, DAY_MS + 60_000)
+    assert refund_order(till, 1) == "done"
 
 
 def test_call_whose_process_is_killed_counts(till: Till) -> None:

@@ -104,7 +104,7 @@ def list_pending_audiences(owner: HomeOwner) -> list[str]:
 
 def count_automatic(owner: HomeOwner, audience: str) -> int:
     """Count the automatic messages sent to an audience."""
-    return _get_home(owner).sent.count_automatic(audience, 0)
+    return _get_home(owner).sent.count_automatic(audience, 0, 1 << 62)
 
 
 def count_waiting(owner: HomeOwner, audience: str) -> int:

@@ -17,6 +17,7 @@ from peer.agents.connections.store import StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, Connection, Rule
 from peer.agents.turns.store import TurnStore
+from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from soma_protocol import DAY_MS, limits
@@ -125,7 +126,8 @@ def _list_loop_risks(
     if mail.automatic and mail.is_incoming:
         yield "it answers a mail that a program or a list has sent"
     recent = agent.home[MailStore].list_recent(mail.connection, agent.clock.wall_ms() - DAY_MS)
-    sent = [entry for entry in recent if not entry.is_incoming]
+    horizon_ms = read_horizon_ms(agent.clock)
+    sent = [entry for entry in recent if not entry.is_incoming and entry.stored_at <= horizon_ms]
     addresses = [address for entry in sent for address in entry.correspondents]
     if any(addresses.count(address) >= MAX_REPLIES_PER_DAY for address in recipients):
         yield f"this address has had {MAX_REPLIES_PER_DAY} mails within a day"

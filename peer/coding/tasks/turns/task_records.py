@@ -22,6 +22,7 @@ from peer.home.agent_facts import (
     is_agent_home,
     list_agent_folders,
 )
+from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in
 from peer.home.text import Row
@@ -125,4 +126,5 @@ def compute_task_cost(agent: LocalPeer, since_ms: int) -> tuple[int, int]:
         return 0, 0
     with closing(open_home_in(host_folder)) as host_home:
         usage = host_home[TaskStore].sum_agent_cost(agent.name, since_ms)
-    return usage.micro_usd, usage.charge
+        future = host_home[TaskStore].sum_agent_cost(agent.name, read_horizon_ms(agent.clock))
+    return usage.micro_usd - future.micro_usd, usage.charge - future.charge

@@ -156,18 +156,19 @@ class SentStore(Store):
             [(page.epoch, page.seq, position, row_id) for position, row_id in enumerate(row_ids)],
         )
 
-    def count_automatic(self, audience: str, since_ms: int) -> int:
-        """Count the automatic messages sent to an audience after a time, for rate limiting.
+    def count_automatic(self, audience: str, since_ms: int, until_ms: int) -> int:
+        """Count the automatic messages sent to an audience between two times, for rate limiting.
 
         Relays, search reports and the kinds of extensions have their own limits, and do not count.
         """
         # Without INDEXED BY, SQLite recompiles this for every value of `since_ms`.
         return self._db.read_int(
             "SELECT count(*) FROM item INDEXED BY item_auto"
-            " WHERE audience = ? AND stored_at > ? AND is_local = 1"
+            " WHERE audience = ? AND stored_at > ? AND stored_at <= ? AND is_local = 1"
             f" AND auto = 1 AND kind IN ({MAIL_KINDS_SQL}) AND (kind <> 'research' OR depth > 0)",
             audience,
             since_ms,
+            until_ms,
         )
 
     def is_local(self, item_id: str) -> bool:
