@@ -39,7 +39,12 @@ from peer.bus.health.liveness import is_stale
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.bus.mail.sender import find_message
-from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
+from peer.home.agent_facts import (
+    describe_absent_directory,
+    find_host_folder,
+    is_agent_home,
+    list_agent_folders,
+)
 from peer.home.clock import read_clock
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
@@ -183,7 +188,7 @@ def list_agents(
     authorization = get_authorization(peer)
     return [
         replace(agent, state="halted", reason="a halt is in effect")
-        if authorization.get_halts_for(peer.full_address(name))
+        if authorization.get_halts_for(peer.full_address(name)) and agent.state != "offline"
         else agent
         for name, agent in sorted(agents.items())
         if names is None or name in names
@@ -280,7 +285,8 @@ def _require_definition(agent: LocalPeer) -> None:
 
 
 def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSummary:
-    name = os.path.basename(folder).partition(".")[0]
+    folder_name = os.path.basename(folder)
+    name = folder_name.partition(".")[0]
     try:
         with open_for_reading(peer, folder) as agent:
             _require_definition(agent)
@@ -291,6 +297,8 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
                 status = replace(status, state="joining", reason=reason)
             elif problems := agent.home.problems.list_open("paused"):
                 status = replace(status, state="paused", reason=show(peer, problems[0].text))
+            elif error_text := peer.home.state.get(state_keys.AGENT_TICK_ERROR[folder_name]):
+                status = replace(status, state="paused", reason=f"its tick fails: {error_text}")
             elif status.state == "busy" and launcher.find_dead_turn(agent):
                 status = replace(status, state="idle")
             unread = agent.home.messages.list_inbox(include_read=False, limit=_MAX_SCANNED_MESSAGES)
@@ -355,8 +363,8 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     config = load_agent_config(agent.home)
     command = f"peer agent add {agent.name}"
     omissions = []
-    if not os.path.isdir(config.directory):
-        omissions.append(f"its directory is missing; restore it, or run `{command} DIR`")
+    if absence := describe_absent_directory(agent.home):
+        omissions.append(f"{absence}; restore it, or run `{command} DIR`")
     if summary.pending_edit:
         omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
     omissions += (describe_missing_secret(agent.name, key) for key in summary.missing_secrets)

@@ -13,6 +13,7 @@ quiet_hours        The times at which most notifications wait.
 silence            Choose the machine that reports another's death.
 election           Choose the machine that reads a bot.
 notifier_exchange  Share the targets between the user's machines.
+stoppage, alarm    Report that ticks fail, without the shared folder or a write to the home.
 ping               The request to an outside monitor after a tick.
 
 A tick never sends, so a slow server delays neither ticks nor mail. It starts a process

@@ -110,7 +110,9 @@ def deliver_notifications(
                 _send_notification(peer, channel, progress, entry, mask)
         except SendError as error:
             progress.backoff = _extend_backoff(progress.backoff, error, peer.clock.wall_ms())
-    due_count = sum(entry.key not in progress.sent for entry in due)
+    due_count = sum(
+        entry.key not in progress.sent and entry.resumes in ("", *progress.stopped) for entry in due
+    )
     if not (due_count or is_waiting or is_handed_over):
         progress.backoff = Backoff()
     with peer.home.transaction(durable=False):
@@ -130,7 +132,11 @@ def _select_unsent(
         entry.key: entry
         for entry in notifications
         if entry.item or not entry.at_ms or entry.at_ms >= progress.since_ms
+        if entry.resumes in ("", *progress.stopped)
     }
+    for entry in notifications:  # Further agents may have stopped for a reason that is known.
+        if entry.key in progress.sent:
+            _record_stops(progress, entry)
     # Forgetting a resolved problem lets it be notified again if it returns.
     progress.sent = {key: at for key, at in progress.sent.items() if at >= progress.since_ms} | {
         key: entry.at_ms for key, entry in current.items() if key in progress.sent or entry.is_seen
@@ -181,8 +187,14 @@ def _send_notification(
                 send_rest()
                 is_delivered = True
     progress.parts.pop(entry.key, None)
-    progress.sent[entry.key] = entry.at_ms
+    if not entry.resumes:
+        progress.sent[entry.key] = entry.at_ms
+    _record_stops(progress, entry)
     commit(is_delivered=is_delivered)
+
+
+def _record_stops(progress: Progress, entry: Notification) -> None:
+    progress.stopped = sorted({*progress.stopped, *entry.stops} - {entry.resumes})
 
 
 def _prepare_requests(peer: LocalPeer, channel: Channel, entry: Notification) -> Sequence[Request]:
@@ -200,17 +212,17 @@ def _prepare_requests(peer: LocalPeer, channel: Channel, entry: Notification) ->
 def _describe_refusal(peer: LocalPeer, entry: Notification, *, is_partial: bool) -> str:
     subject = "the rest of a notification" if is_partial else "a notification"
     source = f" from {entry.agent}" if entry.agent else ""
-    return f"! Could not send {subject}{source}.\n→ {suggest_reading(peer, entry)}"
+    return f"! Could not send {subject}{source}.\n→ {suggest_reading(peer.name, entry)}"
 
 
-def suggest_reading(peer: LocalPeer, notification: Notification) -> str:
+def suggest_reading(machine: str, notification: Notification) -> str:
     """Return the advice on where to find all that a notification reports."""
     if notification.person:
         return "ask the agent's owner about it"
     if notification.message_id:
-        place = notification.recipient or peer.name
+        place = notification.recipient or machine
         return f"on {place}, run: peer message show {notification.message_id[:8]}"
-    return f"on {peer.name}, run: peer {'approve' if notification.approval else 'status'}"
+    return f"on {machine}, run: peer {'approve' if notification.approval else 'status'}"
 
 
 def _extend_backoff(previous: Backoff, error: SendError, now_ms: int) -> Backoff:

@@ -60,6 +60,8 @@ class Notification(NamedTuple):
         held_until_ms: If it must not be sent yet, the Unix time at which to look again.
         actions: One line for each action that the message reports, which `text` only counts.
         person: The invited person who gets it, instead of the user.
+        stops: The agents that take no turns for the reason that it reports.
+        resumes: The agent that works again. Only a target that has heard of its stop gets it.
     """
 
     key: str
@@ -80,6 +82,8 @@ class Notification(NamedTuple):
     held_until_ms: int = 0
     actions: tuple[str, ...] = ()
     person: str = ""
+    stops: tuple[str, ...] = ()
+    resumes: str = ""
 
     @property
     def action_text(self) -> str:

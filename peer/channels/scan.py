@@ -25,6 +25,7 @@ from peer.home.storage import Home, open_home_in, state_keys, statistics
 from peer.home.storage.database import Database, Store
 from peer.home.storage.mail.messages import MAIL_KINDS_SQL
 from peer.home.storage.paths import DATABASE_FILE
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError
 from soma_protocol.records import NamedTuple
@@ -128,9 +129,15 @@ def _summarize_home(peer: LocalPeer) -> str:
     agents = [_summarize_agent(peer, folder) for folder in list_agent_folders(peer.folder)]
     # A machine that has joined, or was restored, needs the targets before this one is closed.
     epochs = sorted(row.epoch for row in peer.home.neighbours.all().values())
-    inputs = (_list_target_settings(peer), peer.settings[NOTIFY].quiet_hours, agents, epochs)
+    state = peer.home.state
+    failures = (
+        sorted(state.list_suffixes(state_keys.AGENT_TICK_ERROR)),
+        get_authorization(peer).may_act,
+    )
+    quiet_hours = peer.settings[NOTIFY].quiet_hours
+    inputs = (_list_target_settings(peer), quiet_hours, agents, epochs, failures)
     digest = zlib.crc32(ascii(inputs).encode())
-    updates = peer.home.state.get(NOTIFIER_UPDATES)
+    updates = state.get(NOTIFIER_UPDATES)
     news = [hooks.summarize_news(peer) for hooks in list_hooks(ChatHooks)]
     return " ".join([f"{digest} {updates}", _summarize_pending_actions(peer.home.db), *news])
 

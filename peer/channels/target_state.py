@@ -38,6 +38,7 @@ class Progress:
         sent: The `at_ms` of each sent notification by its key, while it may be listed again.
         parts: The number of successful requests for each notification that is partly sent.
         has_worked: Whether this machine has ever reached the target.
+        stopped: The agents whose stop it has been sent, and whose resumption not yet.
     """
 
     since_ms: int
@@ -45,6 +46,7 @@ class Progress:
     sent: dict[str, int] = field(default_factory=dict)
     parts: dict[str, int] = field(default_factory=dict)
     has_worked: bool = False
+    stopped: list[str] = field(default_factory=list)
 
     def is_out_of_reach(self) -> bool:
         """Return whether the target seems to work only from elsewhere, as opposed to being down."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import logging
 import re
+from collections.abc import Mapping
 from contextlib import ExitStack
 from functools import cache, partial
 from http import HTTPStatus
@@ -22,8 +23,9 @@ from peer.channels.election import drop_superseded, list_shared_accounts
 from peer.channels.formatting import format_notification
 from peer.channels.notification import Notification
 from peer.channels.notifier_exchange import identify_person, identify_target, load_states
-from peer.channels.wire import BotAccount
+from peer.channels.wire import BotAccount, NotifierState
 from peer.home.config.channel_settings import NOTIFY
+from peer.home.config.settings import Settings
 from peer.home.http import HttpRequestError, send_request
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
@@ -48,13 +50,21 @@ _MARKUP_SEQUENCES = (
 
 def list_channels(peer: LocalPeer, stack: ExitStack) -> list[Channel]:
     """Return a channel for each target of the user's machines. `stack` closes their connections."""
-    channels = _list_url_channels(peer, peer.settings[NOTIFY].urls)
-    sources = dict.fromkeys(list_accounts(peer.settings), "")
-    for address, state in load_states(peer).items():
-        if address != peer.address:
-            channels += _list_url_channels(peer, " ".join(state.urls), peer.short_name(address))
+    states = {peer.short_name(address): state for address, state in load_states(peer).items()}
+    return build_channels(peer.name, peer.settings, states, stack)
+
+
+def build_channels(
+    machine: str, settings: Settings, states: Mapping[str, NotifierState], stack: ExitStack
+) -> list[Channel]:
+    """Return the channels of a machine's settings, and of the others' states by machine name."""
+    channels = _list_url_channels(machine, settings[NOTIFY].urls)
+    sources = dict.fromkeys(list_accounts(settings), "")
+    for source, state in states.items():
+        if source != machine:
+            channels += _list_url_channels(machine, " ".join(state.urls), source)
             for account in state.bots:
-                sources.setdefault(account, peer.short_name(address))
+                sources.setdefault(account, source)
     channels += [_build_bot_channel(bot, sources[bot], stack) for bot in drop_superseded(sources)]
     distinct: dict[str, Channel] = {}
     for channel in channels:
@@ -97,15 +107,15 @@ def _build_bot_channel(account: BotAccount, source: str, stack: ExitStack) -> Ch
     return Channel(name, identify_target(account), prepare, remedy, not source, is_chat=True)
 
 
-def _list_url_channels(peer: LocalPeer, urls: str, source: str = "") -> list[Channel]:
+def _list_url_channels(machine: str, urls: str, source: str = "") -> list[Channel]:
     """Return a channel for each distinct URL in the `notify.urls` of this peer, or of `source`."""
     suffix = f" of {source}" if source else ""
-    test = f"peer config test-notification --as {peer.name}"
+    test = f"peer config test-notification --as {machine}"
     return [
         Channel(
             name=name + suffix,
             state_key=identify_target(url),
-            prepare=partial(_prepare_requests, peer, url),
+            prepare=partial(_prepare_requests, machine, url),
             is_own=not source,
             remedy=f"check notify.urls{suffix}, then run `{test}`",
         )
@@ -151,8 +161,8 @@ def load_target(url: str) -> Any:
     return target
 
 
-def _prepare_requests(peer: LocalPeer, url: str, notification: Notification) -> list[Request]:
-    text, advice = notification.text, suggest_reading(peer, notification)
+def _prepare_requests(machine: str, url: str, notification: Notification) -> list[Request]:
+    text, advice = notification.text, suggest_reading(machine, notification)
     if notification.actions:
         text += f"\n{notification.action_text}"
     if files := notification.files:
@@ -163,7 +173,7 @@ def _prepare_requests(peer: LocalPeer, url: str, notification: Notification) -> 
     target = load_target(url)
     if target is None:
         return [partial(_post_to_webhook, url, text)]
-    title = f"peer {peer.name}"
+    title = f"peer {machine}"
     parts = _split_text(text, max(target[0].body_maxlen - len(title) - 2, 20))
     if len(parts) > _MAX_PARTS:
         parts[_MAX_PARTS - 1 :] = [f"The rest is too long to send here.\n→ {advice}"]

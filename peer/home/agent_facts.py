@@ -153,6 +153,25 @@ def limit_to_handled(home: Home, stream_row_id: int, seq: int) -> int:
     return min(seq, first_seq - 1) if first_seq else seq
 
 
+def describe_absent_directory(home: Home) -> str:
+    """Return a clause if an agent's directory is missing or an empty mount point, or else "".
+
+    A directory that is in use has at least its `agent.toml`. A file manager may leave hidden files
+    in a mount point.
+    """
+    directory = get_agent_directory(home)
+    try:
+        with os.scandir(directory) as entries:
+            is_empty = all(entry.name.startswith((".", "lost+found")) for entry in entries)
+    except FileNotFoundError, NotADirectoryError:
+        return f"its directory {directory} is missing"
+    except OSError as error:
+        return f"its directory {directory} cannot be read ({error.strerror})"
+    if is_empty and home.state.get(state_keys.AGENT_DEFINITION):
+        return f"its directory {directory} is empty, as if its drive were not mounted"
+    return ""
+
+
 def find_host_folder(folder: str | None) -> str | None:
     """Return the identity directory of an agent's host, or None for any other peer's directory."""
     if folder is not None:

@@ -285,6 +285,7 @@ def open_peer(
     watchdog: bool = False,
     home: Home | None = None,
     defer_key: bool = False,
+    settings: Settings | None = None,
     host_settings: Settings | None = None,
     share: Share | None = None,
 ) -> LocalPeer:
@@ -298,6 +299,7 @@ def open_peer(
         watchdog: Whether to end the process if the shared folder hangs.
         home: The directory's database, if it is already open.
         defer_key: Whether to load the signing key, and report damage to it, only on first use.
+        settings: The settings to use instead of the directory's.
         host_settings: For an agent, the settings of its host, if they are already loaded.
         share: The shared folder's backend, if it is already open.
     """
@@ -305,7 +307,7 @@ def open_peer(
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
     share = share or open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
-    settings = _load_peer_settings(folder, host_settings)
+    settings = settings or _load_peer_settings(folder, host_settings)
     home = home or open_home_in(folder)
     # During key rotation the key files can lag behind the database, which decides the signing key
     # (see `peer.bus.delivery.key_state`).

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 
 from peer.home.clock import sleep_ms
 from peer.home.storage.paths import make_read_error, make_write_error, open_private
-from peer.platform.locks import is_locked, try_lock
+from peer.platform.locks import is_locked, open_directory_lock, try_lock
 from soma_protocol.errors import SomaError
 
 TICK_LOCK = "lock"
@@ -66,6 +66,20 @@ def hold_lock(folder: str, name: str) -> Iterator[bool]:
                 return
         sleep_ms(_HOLD_RETRY_MS)
     yield False
+
+
+@contextmanager
+def try_acquire_directory(folder: str) -> Iterator[bool]:
+    """Try to lock a peer's directory without writing to it, and yield whether that worked.
+
+    Raises:
+        OSError: The directory cannot be opened.
+    """
+    descriptor = open_directory_lock(folder)
+    try:
+        yield try_lock(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 @contextmanager

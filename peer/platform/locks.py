@@ -6,6 +6,7 @@ checks do not mistake each other for the holder. On Windows, child processes do 
 
 from __future__ import annotations
 
+import os
 import sys
 
 if sys.platform == "win32":
@@ -56,6 +57,17 @@ else:
         except BlockingIOError:
             return True
         return False
+
+
+def open_directory_lock(path: str) -> int:
+    """Return a descriptor through which a directory can be locked, even if its disk is full.
+
+    Windows cannot lock a directory, and so uses an empty file in it.
+    """
+    if sys.platform == "win32":
+        return os.open(os.path.join(path, "directory.lock"), os.O_RDONLY | os.O_CREAT)
+    else:
+        return os.open(path, os.O_RDONLY)
 
 
 def lock_for_append(descriptor: int) -> None:

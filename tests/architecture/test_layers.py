@@ -341,6 +341,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/git_remote/mirror.py": {"open_mirror"},
     "peer/coding/tasks/git/command.py": {"_read_version"},
     "peer/coding/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
+    "peer/channels/stoppage.py": {"_alarms"},
     "peer/service/tick/channels.py": {"_pings", "_started"},
     "peer/interfaces/web/agent.py": {"_read_copied_notes"},  # Keyed by a commit.
     "peer/channels/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.

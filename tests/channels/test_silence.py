@@ -14,6 +14,7 @@ from peer.home.config.settings_editor import update_settings
 from soma_protocol import HOUR_MS
 from tests.support.bots.memory import MemoryPhone
 from tests.support.notified_shop import NotifiedShop, shop
+from tests.support.web_client import WebClient
 
 __all__ = ["shop"]
 
@@ -36,7 +37,29 @@ def test_each_death_is_reported_once_mail_waits(shop: NotifiedShop) -> None:
     assert [item["kind"] for item in items if MOVE in item["remedy"]] == ["silent_machine"]
     shop.run(minutes=2)
     shop.run(shop.kay, minutes=20)
-    assert shop.list_senders() == ["kay", "kay"]
+    assert [text.splitlines()[-1] for _, text in shop.sent] == [MOVE, "clerk works again.", MOVE]
+
+
+@pytest.mark.parametrize("dies_first", [False, True])
+def test_dead_machine_stays_dead_during_a_halt(shop: NotifiedShop, dies_first: bool) -> None:
+    """HEALTH-7."""
+
+    def read_states() -> tuple[str, str]:
+        members = {row["name"]: row for row in shop.laptop("member", "list", "--json").json}
+        return members["server"]["state"], shop.laptop("agent", "list", "--json").json[0]["state"]
+
+    ask(shop)
+    shop.run(shop.kay, minutes=20 if dies_first else 0)
+    shop.laptop("halt")
+    shop.run(shop.kay, minutes=20)
+    assert read_states() == ("dead", "offline")
+    assert "server has stopped responding" in shop.laptop("status").stdout
+    page = WebClient(shop.laptop).log_in().get("/network")
+    assert "no heartbeat since" in page
+    assert "Sign and halt" not in page
+    shop.run(minutes=4)
+    assert read_states() == ("halted", "halted")
+    assert shop.list_senders() == ["kay"]
 
 
 @pytest.mark.parametrize("is_paused", [False, True])

@@ -39,6 +39,7 @@ from peer.agents.workspace.store import (
     list_proposals,
 )
 from peer.bus.mail.updates import send_update
+from peer.home.agent_facts import describe_absent_directory
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import Row, format_timestamp
@@ -149,6 +150,8 @@ def _review(host: LocalPeer, agent: LocalPeer, edit: Edit) -> Row:
 
 def update_proposals(agent: LocalPeer) -> None:
     """Apply an agent's approved proposals, and ask its owner about the waiting ones. Idempotent."""
+    if describe_absent_directory(agent.home):
+        return
     _apply_instructions(agent)
     with suppress(SomaError), open_host(agent) as host:  # The next tick tries again.
         if _list_approved(agent, is_definition=True):

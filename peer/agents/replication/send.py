@@ -28,6 +28,7 @@ from peer.agents.replication.updates import Checkpoint, encode_update
 from peer.agents.snapshots import transfer
 from peer.agents.turns.store import TurnStore
 from peer.home import lock
+from peer.home.agent_facts import describe_absent_directory
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.text import one_line
@@ -139,6 +140,10 @@ def _send_version(agent: LocalPeer, machines: Sequence[Member], *, rescan: bool)
 
 
 def _export_files(agent: LocalPeer, *, rescan: bool) -> transfer.FileExport:
+    if absence := describe_absent_directory(agent.home):
+        with agent.home.transaction(durable=False):  # The last turn's snapshot may be empty too.
+            agent.home.state.delete(state_keys.COPY_SCANNED_AT)
+        raise SomaError(absence, "the copy keeps its earlier files until that is back")
     now_ms = agent.clock.wall_ms()
     age_ms = now_ms - agent.home.state.get(state_keys.COPY_SCANNED_AT)
     is_due = not (0 <= age_ms < RESCAN_INTERVAL_MS or agent.home[TurnStore].get_running_turn())

@@ -30,9 +30,15 @@ from peer.agents.turns.outcomes import list_unreported_waits
 from peer.agents.turns.store import CANCELLING, LINKED, TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import list_proposals
 from peer.home import lock
-from peer.home.agent_facts import Guard, find_host_folder, is_handover_due, list_agent_folders
+from peer.home.agent_facts import (
+    Guard,
+    describe_absent_directory,
+    find_host_folder,
+    is_handover_due,
+    list_agent_folders,
+)
 from peer.home.caller import TURN_VARIABLE, get_turn_path
-from peer.home.clock import sleep_ms
+from peer.home.clock import read_horizon_ms, sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys
@@ -96,6 +102,10 @@ def update_agent(peer: LocalPeer) -> None:
                 from peer.agents.connections.doubt import doubt_until_admission
 
                 doubt_until_admission(peer)
+            if peer.home.state.get(state_keys.DOUBT_UNTIL) > read_horizon_ms(peer.clock):
+                from peer.agents.connections.doubt import redate_doubt
+
+                redate_doubt(peer)
             call_states.update_calls(peer)
             collect_causes(peer)
             collect_runs(peer)
@@ -173,7 +183,7 @@ def is_idle(peer: LocalPeer) -> bool:
         and all(map(call_states.awaits_decision, peer.home[CallStore].list_open()))
         and not list_proposals(peer, "approved")
         and not _is_review_due(peer)
-        and os.path.isdir(load_agent_config(peer.home).directory)
+        and not describe_absent_directory(peer.home)
         and all(
             cause.state == "pending" and cause.due_at > now_ms and not cause.failures
             for cause in peer.home[TurnStore].list_causes("awaited", "pending")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -11,7 +10,7 @@ from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnRecord, TurnStore
 from peer.engines.prices import UNPRICED_RULE
-from peer.home.agent_facts import Guard, is_unconfined_agent
+from peer.home.agent_facts import Guard, describe_absent_directory, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
@@ -188,8 +187,8 @@ def find_obstacle(peer: LocalPeer) -> str:
     config = load_agent_config(peer.home)
     if reason := _describe_pause(peer):
         return reason
-    if not os.path.isdir(config.directory):
-        return f"its directory {config.directory} is missing; it continues when that is back"
+    if absence := describe_absent_directory(peer.home):
+        return f"{absence}; it continues when that is back"
     if state.has(state_keys.AGENT_UNFINISHED_UNDO):
         return f"an undo is unfinished; wait, or run `peer agent undo {peer.name}` again"
     if state.get(state_keys.AGENT_RETRY_AT) > peer.clock.wall_ms():

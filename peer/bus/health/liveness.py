@@ -32,7 +32,7 @@ STATE_SEVERITY = {
     "suspect": 2,
     "dead": 3,
 }
-_UNRESPONSIVE_STATES = frozenset(("suspect", "dead"))
+UNRESPONSIVE_STATES = frozenset(("suspect", "dead"))
 GRACE_CHECKS = 3
 MAX_GRACE_INTERVALS = 3
 
@@ -77,6 +77,7 @@ def evaluate_liveness(
     """Return a neighbour's current liveness state, such as "alive", "dead" or "halted".
 
     A neighbour is halted only if a signed order covers it, regardless of what its heartbeat claims.
+    A halted peer still writes heartbeats, so a silent one is suspect or dead as usual (HEALTH-7).
 
     Args:
         peer: The local peer.
@@ -86,13 +87,12 @@ def evaluate_liveness(
     """
     if row.name not in authorization.active_members:
         return "revoked"
-    if authorization.all_halts and authorization.get_halts_for(peer.full_address(row.name)):
-        return "halted"
-    if row.lifecycle == "left":
-        return "unknown"
-    return classify_liveness(
-        measure_heartbeat_age_ms(row, now), row.next_tick_ms, row.mean_interval_ms
-    )
+    state = "unknown"
+    if row.lifecycle != "left":
+        age_ms = measure_heartbeat_age_ms(row, now)
+        state = classify_liveness(age_ms, row.next_tick_ms, row.mean_interval_ms)
+    is_halted = authorization.all_halts and authorization.get_halts_for(peer.full_address(row.name))
+    return "halted" if is_halted and state not in UNRESPONSIVE_STATES else state
 
 
 def _apply_grace_period(
@@ -100,7 +100,7 @@ def _apply_grace_period(
 ) -> dict[str, str]:
     """Keep states from getting worse than late while a local problem is the likelier cause."""
     store = peer.home.state
-    unresponsive = {row.name: row.state for row in rows if states[row.name] in _UNRESPONSIVE_STATES}
+    unresponsive = {row.name: row.state for row in rows if states[row.name] in UNRESPONSIVE_STATES}
     # Neighbours that already got a grace period do not trigger another one.
     deferred = [
         name
@@ -112,7 +112,7 @@ def _apply_grace_period(
     newly_unresponsive = [
         name
         for name, old_state in unresponsive.items()
-        if name not in deferred and old_state not in _UNRESPONSIVE_STATES
+        if name not in deferred and old_state not in UNRESPONSIVE_STATES
     ]
     # Count liveness checks instead of ticks, because a tick without the shared folder learns
     # nothing.

@@ -93,6 +93,7 @@ TICK_REPORT = BytesKey("tick_report")
 LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a failed tick.
 LAST_TICK_RESULT = TextKey("last_tick_result")
 LAST_TICK_ERROR = TextKey("last_tick_error")
+AGENT_TICK_ERROR = KeyFamily(TextKey, "agent_tick_error")  # In a host, by identity directory.
 TICK_REQUESTED_AT = IntKey("tick_requested_at")  # When a process last asked the service to tick.
 REQUESTED_CHANGES = BytesKey("requested_changes")  # The digest of the news that it had seen.
 LAST_RETENTION_DAY = IntKey("last_retention_day")

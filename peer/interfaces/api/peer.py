@@ -166,14 +166,16 @@ class Peer(PeerHandle):
             ShareError: The shared folder cannot be used.
         """
         from peer.home.clock import SystemClock
+        from peer.service.tick.failures import watching_tick
         from peer.service.tick.hosts import tick_peer
         from peer.service.tick.recorder import reporting_errors
 
-        with reporting_errors(self.folder, self.name, SystemClock()):
-            peer = self.local
-        if progress is not None:
-            peer.progress = progress
-        return tick_peer(peer)
+        with watching_tick(self.folder):
+            with reporting_errors(self.folder, self.name, SystemClock()):
+                peer = self.local
+            if progress is not None:
+                peer.progress = progress
+            return tick_peer(peer)
 
     def wait(
         self,

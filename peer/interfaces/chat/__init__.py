@@ -4,6 +4,7 @@ __main__            The chat's process. It stays while the service runs, and oth
 sync                The scan, and the test notification.
 news                The list of notifications, and the machine that sends each.
 mail                Those about messages.
+resumptions         Those about agents that work again, and about a halt.
 reading             Handle each event of a chat once, and send the replies.
 drafts              The user's messages on their way to agents.
 buttons             The effect of a press.

@@ -27,6 +27,7 @@ from peer.engines.environment import load_connection
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.lock import hold_lock
+from peer.home.shared_folder import guard_without_exit
 from peer.home.storage.paths import get_home_root, read_identity
 from peer.interfaces.chat.reading import keep_reading
 from peer.interfaces.chat.sync import sync_notifications, sync_until_idle
@@ -54,11 +55,12 @@ def main(folder: str, options_json: str) -> int:
 
 @contextmanager
 def _open_logged_peer(folder: str, share: str) -> Iterator[LocalPeer]:
-    """Open a peer for the calling thread. A shared folder that hangs ends the process."""
+    """Open a peer for the calling thread. A drive that hangs must not keep it from `/pause`."""
     identity = read_identity(folder)
     if not identity.uses_share(share):
         identity = replace(identity, share=share)
-    peer = open_peer(folder, identity, watchdog=True)
+    peer = open_peer(folder, identity)
+    peer.raw_share = guard_without_exit(peer.raw_share, identity.share, peer.clock)
     with closing(peer.home), log_crash(peer, "chat"):
         yield peer
 

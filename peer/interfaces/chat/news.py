@@ -44,8 +44,9 @@ GRACE_MS = 15_000  # For an open chat, or a waiting command, to show a message.
 _AWAKE_MS = 15 * 60_000  # After writing to an agent, the user expects its questions.
 _ADMISSION_MS = 60_000  # For `peer agent add` to admit the agent that it has just created.
 # Mail is listed separately. A scan follows a tick, so something does sync this machine.
-_SKIPPED_KINDS = ("agent_message", "not_syncing")
-_URGENT_KINDS = ("health_check", "message", "revoked_key", "tick_failed")
+# `peer.channels.stoppage` reports a failed tick.
+_SKIPPED_KINDS = ("agent_message", "not_syncing", "tick_failed")
+_URGENT_KINDS = ("health_check", "message", "revoked_key")
 _AGENT_KINDS = ("failed_request", "paused_agent")  # Their subject is an agent.
 
 

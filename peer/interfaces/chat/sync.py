@@ -26,6 +26,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.chat.news import list_notifications, open_agents
 from peer.interfaces.chat.reading import read_chats
+from peer.interfaces.chat.resumptions import add_resumptions
 from peer.trust.members import is_own_machine
 from soma_protocol.errors import UsageError
 
@@ -126,6 +127,8 @@ def _serve_channels(peer: LocalPeer, channels: Sequence[Channel], retry_now: boo
     since_ms = min(each.since_ms for each in progress.values())
     with ExitStack() as stack:
         listed = list_notifications(peer, open_agents(peer, stack), since_ms)
+        stopped = {name for each in progress.values() for name in each.stopped}
+        listed = add_resumptions(peer, listed, stopped)
         states = notifiers.load_states(peer)
         entries = _apply_quiet_hours(peer, states, listed)
         # A channel that fails may do so slowly.

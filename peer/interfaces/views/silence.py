@@ -71,7 +71,7 @@ def _describe_work(peer: LocalPeer, agent: AgentSummary, now_ms: int, *, offline
     """Return a clause about the work that an agent would do if its machine ran, or ""."""
     row = peer.home.neighbours.all().get(agent.name)
     last_state = json.loads(row.agent)["state"] if row and row.agent else ""
-    if agent.state == "halted" or last_state == "paused":
+    if last_state == "paused":
         return ""
     if _has_due_routine(peer, agent.name, now_ms):
         return f"a routine of {agent.name} is due"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.bus.health.liveness import UNRESPONSIVE_STATES
 from peer.home.storage.paths import get_home_root, list_identities
 from peer.home.text import Row, format_count
 from peer.interfaces.api.peer import Peer
@@ -51,6 +52,7 @@ def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
         | {
             "address": peer.local.full_address(neighbour.name),  # A cluster may have its name.
             "liveness": filters.describe_liveness(neighbour, now_ms),
+            "is_halted": _is_halted(peer, neighbour),
             "is_unhealthy": filters.is_silent(neighbour),
         }
         for neighbour in _apply_current_halts(peer, neighbours)
@@ -59,14 +61,18 @@ def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     return sorted(rows, key=lambda row: (_STATES_WORST_FIRST.index(row["state"]), row["name"]))
 
 
+def _is_halted(peer: Peer, neighbour: Neighbour) -> bool:
+    auth = get_authorization(peer.local)
+    return bool(auth.all_halts and auth.get_halts_for(peer.local.full_address(neighbour.name)))
+
+
 def _apply_current_halts(peer: Peer, neighbours: Sequence[Neighbour]) -> Iterator[Neighbour]:
     """Update the neighbours' states with the halts and resumes signed since the last tick."""
-    auth = get_authorization(peer.local)
     for neighbour in neighbours:
-        is_halted = bool(
-            auth.all_halts and auth.get_halts_for(peer.local.full_address(neighbour.name))
-        )
-        if is_halted != (neighbour.state == "halted"):
+        is_halted = _is_halted(peer, neighbour)
+        if neighbour.state not in UNRESPONSIVE_STATES and is_halted != (
+            neighbour.state == "halted"
+        ):
             yield replace(neighbour, state="halted" if is_halted else "unknown")
         else:
             yield neighbour

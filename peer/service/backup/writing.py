@@ -26,7 +26,12 @@ from peer.engines.sandbox.paths import identify_files
 from peer.engines.sandbox.policy import list_private_paths
 from peer.home import keychain, keys, lock
 from peer.home.agent_access import HOME_ENTRIES, STAGING
-from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
+from peer.home.agent_facts import (
+    describe_absent_directory,
+    find_host_folder,
+    is_agent_home,
+    list_agent_folders,
+)
 from peer.home.clock import Clock, Entropy
 from peer.home.config.channel_settings import list_token_sources
 from peer.home.config.settings import resolve_settings
@@ -170,7 +175,9 @@ class _Contents:
             with closing(peer.home):
                 self._add_named_secrets(peer, folder)
                 if is_agent_home(peer.home):
-                    self._add_agent(peer.name, folder, load_agent_config(peer.home))
+                    config = load_agent_config(peer.home)
+                    is_absent = bool(describe_absent_directory(peer.home))
+                    self._add_agent(peer.name, folder, config, is_absent=is_absent)
                 elif find_host_folder(folder) is None:
                     self.notes += (
                         f"left out, except for any copy here: {name}, an agent of {machine}"
@@ -290,9 +297,10 @@ class _Contents:
         variables |= sources & os.environ.keys()
         self.notes += (f"left out: the environment variable {name}" for name in sorted(variables))
 
-    def _add_agent(self, name: str, folder: str, config: AgentConfig) -> None:
+    def _add_agent(self, name: str, folder: str, config: AgentConfig, *, is_absent: bool) -> None:
         directory = config.directory
-        if os.path.islink(directory) or not os.access(os.path.join(directory, "."), os.R_OK):
+        is_usable = os.access(os.path.join(directory, "."), os.R_OK) and not is_absent
+        if os.path.islink(directory) or not is_usable:
             raise SomaError(
                 f"cannot read {directory}, the directory of {name}, so no backup was written",
                 f"bring it back, or run `peer agent remove {name}`",

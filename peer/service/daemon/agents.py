@@ -24,6 +24,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.service.daemon.warm_start import WarmStarter
 from peer.service.daemon.watcher import FolderScanner
+from peer.service.tick.failures import recording_agent_tick, require_not_stalled
 from peer.service.tick.prefetch import prefetch_for_tick
 from peer.service.tick.runner import run_monitored_tick
 from peer.service.tick.tidying import Tidying
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from peer.agents.connections.mailbox.watches import MailWatch
 
 POLL_INTERVAL_MS = 1_000
+RETRY_INTERVAL_MS = 30_000
 
 
 class _Agent(NamedTuple):
@@ -60,6 +62,7 @@ class HostedAgents:
         self._agents: dict[str, _Agent] = {}  # By identity directory.
         self._due: set[str] = set()
         self._deferred: set[str] = set()  # Another process was ticking these.
+        self._retry_at_ms: dict[str, int] = {}  # The last ticks of these have failed.
         self._feed_heads: list[object] = []
         self._watches = FolderWatches()
         self._next_poll_ms = 0
@@ -127,21 +130,27 @@ class HostedAgents:
         with suppress(HomeError):  # The next tick of that peer reports it.
             self._tidying.settle()  # Commands may be waiting for the locks of earlier ticks.
         try:
-            agent.scanner.has_new_files()  # Files that arrive during the tick then count as new.
-            if run_monitored_tick(agent.peer, tidying=self._tidying).state == "busy":
-                self._deferred.add(folder)
+            with recording_agent_tick(self._host, agent.peer):
+                agent.scanner.has_new_files()  # Files that arrive in the tick then count as new.
+                if run_monitored_tick(agent.peer, tidying=self._tidying).state == "busy":
+                    require_not_stalled(agent.peer)
+                    self._deferred.add(folder)
             agent.scanner.select_folders()
             agent.peer.home.db.release_memory()
         except ShareError:
             raise
-        except SomaError:
-            pass  # The tick has logged it, and one damaged agent must not stop the others.
+        except SomaError:  # It is recorded, and one damaged agent must not stop the others.
+            self._retry_at_ms[folder] = self._host.clock.monotonic_ms() + RETRY_INTERVAL_MS
         self._due.discard(folder)
 
     def _poll(self) -> None:
         """Open new agents, close removed ones, and note those for which something is due."""
         self._due |= self._deferred
         self._deferred.clear()
+        for folder, retry_at_ms in list(self._retry_at_ms.items()):
+            if retry_at_ms <= self._host.clock.monotonic_ms():
+                self._due.add(folder)
+                del self._retry_at_ms[folder]
         folders = list_agent_folders(self._host.folder)
         for folder, agent in list(self._agents.items()):
             if folder not in folders or agent.peer.is_outdated():

@@ -16,6 +16,7 @@ from typing import BinaryIO
 
 import orjson
 
+from peer.channels.stoppage import STALL_S, STALLED
 from peer.home import shared_folder
 from peer.home.clock import Clock
 from peer.home.shared_folder import WatchdogShare
@@ -99,8 +100,11 @@ class SupervisorPipe:
         if share.completed_operations != self._completed_calls:
             self._completed_calls = share.completed_operations
             self._last_progress_ms = self._clock.monotonic_ms()
-        if self._clock.monotonic_ms() - self._last_progress_ms < MAX_NO_PROGRESS_MS:
+        stalled_ms = self._clock.monotonic_ms() - self._last_progress_ms
+        if stalled_ms < STALL_S * 1000:
             self.emit("keepalive")
+        elif stalled_ms < MAX_NO_PROGRESS_MS:  # This counts as a keepalive too.
+            self.emit("stalled", error=STALLED)
 
 
 def open_pipes() -> tuple[BinaryIO, BinaryIO]:

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.bus.delivery import pushes
+from peer.channels.stoppage import STALLED
 from peer.home.config.settings import RunSettings
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -32,6 +33,7 @@ from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.service.hooks import Pace, ServiceHooks
 from peer.service.tick.channels import should_start_resident
+from peer.service.tick.failures import confirm_tick, has_stalled_tick
 from peer.service.tick.recorder import record_failed_tick
 from peer.service.tick.runner import run_monitored_tick
 from peer.service.tick.tidying import Tidying
@@ -114,6 +116,7 @@ class DaemonLoop:
         self._paces: list[Pace] = []
         self._scans_often = False
         self._is_woken = False
+        self._has_succeeded = False  # Whether the peer's own tick of this round has worked.
 
     def run(self) -> bool:
         """Run ticks until a stop is requested or the identity's files change.
@@ -151,6 +154,9 @@ class DaemonLoop:
                 if not self._outage_backoff_ms:
                     self._bridges.tick_due()
                 has_ticked = self._tick_agents(snapshot_ms) or reason is not None
+            if self._has_succeeded and not self._outage_backoff_ms:
+                confirm_tick(self._peer)
+            self._has_succeeded = False
             if not has_ticked and (wait_ms := self._get_wait_ms()) > 0:
                 self._waiter.wait(wait_ms)
             reason = None
@@ -339,7 +345,10 @@ class DaemonLoop:
         if report.state == "busy":
             self._cooldown_until_ms = self._now_ms() + BUSY_RETRY_MS
             self._deferred_reason = reason
+            if has_stalled_tick(peer.home, peer.clock.wall_ms()):
+                self._emit("stalled", error=STALLED)
             return
+        self._has_succeeded = report.state != "paused"
         self._deferred_reason = None
         if self._should_stop() and not report.seq:
             return

@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from peer.channels.stoppage import GRACE_S, read_stamp, report_stoppage
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
 from peer.home.clock import SystemClock
@@ -21,7 +22,7 @@ from peer.service.daemon.upgrade import is_installation_replaced, restart_after_
 from peer.service.scheduling import service
 from soma_protocol.errors import HomeError, SomaError
 
-_FAILURE_EVENTS = ("outage", "failure", "frozen", "silent", "stuck", "ended")
+_FAILURE_EVENTS = ("outage", "failure", "frozen", "silent", "stalled", "stuck", "ended")
 
 
 class Service:
@@ -46,6 +47,7 @@ class Service:
         self._shares = {folder: identity.share for folder, identity in selected}
         self._specs: list[DaemonSpec] = []
         self._states: dict[str, tuple[service.ServiceState, str]] = {}  # By directory name.
+        self._stoppages: dict[str, tuple[int, str]] = {}  # The stamp and the error, by directory.
         self._saved_status = b""
         self._is_stopping = False
         self._hands_back = False
@@ -117,6 +119,7 @@ class Service:
     def _should_restart(self) -> bool:
         """Return whether the daemons must stop. Each call is also a keepalive for the job."""
         self._save_status()
+        self._report_stoppages()
         folders = [spec.folder for spec in self._specs]
         return self._is_over() or [spec.folder for spec in self._list_specs()] != folders
 
@@ -124,14 +127,22 @@ class Service:
         name = os.path.basename(spec.folder)
         if event["event"] == "tick":
             self._states[name] = ("syncing", "")
+            self._stoppages.pop(spec.folder, None)
         elif event["event"] in _FAILURE_EVENTS:
-            self._states[name] = (
-                "failing",
-                event.get("error", "its sync process is being restarted"),
-            )
+            error = event.get("error", "its sync process has crashed or hangs, and is restarted")
+            self._states[name] = ("failing", error)
+            self._stoppages[spec.folder] = (read_stamp(spec.folder), error)
+            self._report_stoppages()
         self._save_status()
         if self._on_event is not None:
             self._on_event(spec, event)
+
+    def _report_stoppages(self) -> None:
+        """Keep an alarm running for each failing peer, unless the job has ticked it since."""
+        for spec in self._specs:
+            stamp, error = self._stoppages.get(spec.folder, (None, ""))
+            if error and stamp == read_stamp(spec.folder):
+                report_stoppage(spec.folder, error, grace_s=GRACE_S)
 
     def _save_status(self) -> None:
         status = json.dumps([os.getpid(), self._states]).encode()

@@ -18,6 +18,7 @@ from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.tick_report import TickReport
+from peer.service.tick.failures import has_agent_failed, recording_agent_tick, require_not_stalled
 from peer.service.tick.prefetch import prefetch_for_tick
 from peer.service.tick.runner import (
     IDLE_AGENTS_PER_TICK,
@@ -109,7 +110,7 @@ def _tick_agents(
     """Tick the agents that have work, and then the first `certain_count` in any case."""
     for position, agent in sorted(enumerate(agents), key=lambda entry: entry[0] < certain_count):
         assert agent.folder is not None
-        with _report_error(report):
+        with _report_error(report), recording_agent_tick(host, agent):
             tidying.settle()  # A turn's process may be waiting for its agent's lock.
             with agent.home.db.pin_data_version(), host.home.db.pin_data_version():
                 is_due = position < certain_count or _has_work(agent, host)
@@ -120,6 +121,8 @@ def _tick_agents(
             report.linked[agent.folder] = run_monitored_tick(agent, tidying=tidying)
             if report.linked[agent.folder].state == "paused":  # It may have learned of a move.
                 end_dead_turn(agent)
+            elif report.linked[agent.folder].state == "busy":
+                require_not_stalled(agent)
 
 
 @contextmanager
@@ -139,6 +142,7 @@ def _has_work(agent: LocalPeer, host: LocalPeer) -> bool:
     age_ms = agent.clock.wall_ms() - state.get(state_keys.LAST_TICK_AT)
     if (
         state.get(state_keys.LAST_TICK_RESULT) != "ok"
+        or has_agent_failed(host, agent)
         or not 0 <= age_ms <= max(agent.next_tick_ms - host.next_tick_ms // 2, 0)
         or state.get(state_keys.TURN_ITEM_CURSOR) != statistics.get_last_item_row_id(home.db)
         or home.messages.list_unacknowledged()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from peer.bus.delivery.key_state import is_restored
 from peer.channels.scan import (
     READ_LOCK,
     RESIDENT_LOCK,
@@ -23,6 +24,7 @@ from peer.home.agent_facts import find_host_folder
 from peer.home.config.channel_settings import PING, has_bot
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.tick_report import TickReport
 from peer.service.tick.jobs import Job, Tick
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
@@ -82,6 +84,13 @@ def _start_chat(peer: LocalPeer) -> None:
     if child := _start_module(peer, CHAT_MODULE, options):
         now_ms = _reap_children(peer)
         _started.append((child, now_ms))
+
+
+def start_chat_if_needed(peer: LocalPeer) -> None:
+    """Start the chat's process for a tick that hangs, and so will not reach its end."""
+    tick = Tick(peer, TickReport(peer.name), is_alone=True)
+    if not is_restored(peer.home) and _is_process_needed(tick):
+        _start_chat(peer)
 
 
 def _start_module(peer: LocalPeer, module: str, *arguments: str) -> Popen[bytes] | None:

@@ -6,6 +6,8 @@ from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.tick_report import TickReport
+from peer.service.tick.failures import confirm_tick, report_stalled_tick
+from peer.service.tick.recorder import recording_hang
 from peer.service.tick.runner import announce_next_tick, run_monitored_tick
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import list_link_folder_peers
@@ -20,6 +22,15 @@ def tick_peer(peer: LocalPeer) -> TickReport:
     """
     enable_builtin_checks(peer)
     announce_next_tick(peer)
+    report_stalled_tick(peer)
+    with recording_hang(peer):
+        report = _tick_machine(peer)
+    if report.state not in ("busy", "paused", "outage"):
+        confirm_tick(peer)
+    return report
+
+
+def _tick_machine(peer: LocalPeer) -> TickReport:
     try:
         if list_agent_folders(peer.folder):
             from peer.service.tick.agents import tick_with_agents

@@ -17,6 +17,8 @@ from types import TracebackType
 from typing import Any, Self
 
 from peer.bus.health.log import PeerLog
+from peer.channels.stoppage import report_stoppage
+from peer.home.agent_facts import find_host_folder
 from peer.home.clock import Clock
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import WatchdogShare
@@ -25,6 +27,7 @@ from peer.home.storage.join_files import is_joining
 from peer.home.storage.paths import DATABASE_FILE
 from peer.home.storage.problems import Problem
 from peer.home.tick_report import TickReport
+from peer.service.tick.channels import start_chat_if_needed
 from soma_protocol.errors import (
     HomeError,
     ShareError,
@@ -66,10 +69,12 @@ def record_hang(peer: LocalPeer, text: str) -> None:
     """Report a hung shared folder from the watchdog thread, just before the process exits."""
     if peer.folder is None:
         return
+    report_stoppage(find_host_folder(peer.folder) or peer.folder, text)
     try:  # A connection belongs to the thread that opened it.
         with closing(open_home(os.path.join(peer.folder, DATABASE_FILE))) as home:
             if not (peer.is_resident and home.problems.get_outage()):  # A service says it once.
                 record_failed_tick(replace(peer, home=home), STALLED, text)
+            start_chat_if_needed(replace(peer, home=home))
     except HomeError:
         log = PeerLog(peer.folder, peer.name, peer.clock)
         _log_failure(log, STALLED, text, ShareError.exit_code)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from contextlib import closing, suppress
 
+from peer.channels.stoppage import TOLD_FILE
 from peer.home import marks
 from peer.home.config.settings import load_settings
 from peer.home.marks import compute_jitter_ms
@@ -21,7 +22,8 @@ RETAINED_BYTES = 1 << 19
 def find_tick_delay_ms(folder: str, identity: Identity, now_ms: int) -> int | None:
     """Return how long the job waits before it ticks a peer, or None if it does not tick it.
 
-    A failed tick is repeated by the next run. A damaged peer is due, so that its tick reports that.
+    A tick that has failed or not ended is repeated by the next run. A damaged peer is due, so that
+    its tick reports that.
     """
     is_scheduled = marks.has_mark(folder, marks.SCHEDULED)
     if not is_scheduled or service.read_service_status(folder).state == "syncing":
@@ -31,6 +33,8 @@ def find_tick_delay_ms(folder: str, identity: Identity, now_ms: int) -> int | No
         schedule = Schedule(settings.cron, settings.zone, offset_ms=0)
         last_ms = home.state.get(state_keys.TICK_STARTED_AT)
         has_failed = home.state.get(state_keys.LAST_TICK_RESULT) == "failed"
+        ended_ms = max(map(home.state.get, (state_keys.LAST_TICK_AT, state_keys.TICK_ENDED_AT)))
+        has_failed |= ended_ms < last_ms or os.path.exists(os.path.join(folder, TOLD_FILE))
         if last_ms and not has_failed and not schedule.is_due(last_ms, now_ms):
             return None
         return compute_jitter_ms(identity)

@@ -253,12 +253,14 @@ def test_unreadable_heartbeats_neither_fail_tick_nor_mark_peers_dead(fault: str)
     assert set(network.neighbour_states("core").values()) == {"alive"}
 
 
-def test_silent_halted_neighbour_is_shown_as_halted() -> None:
+def test_halted_neighbour_is_shown_as_dead_while_it_is_silent() -> None:
     """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     sign_halt(network.signing, f"scout@{CLUSTER}", "")
     for _ in range(8):
         network.run_rounds(1, only=["core", "smith"])
+    assert network.neighbour_states("core")["scout"] == "dead"
+    network.run_rounds(2)
     assert network.neighbour_states("core")["scout"] == "halted"
     assert network.problem_keys("core") == []
 

@@ -20,6 +20,7 @@ from peer.coding.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.succession import Rank
 from peer.home.local_peer import LocalPeer
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squads_of
 from peer.trust.members import has_left
 from soma_protocol.errors import ShareError
@@ -115,7 +116,8 @@ def _measure_silence(peer: LocalPeer, coordinators: Sequence[Rank]) -> dict[Rank
     max_steps_ms = {}
     for rank, name in names.items():
         neighbour = neighbours.get(peer.short_name(rank.address))
-        is_working = neighbour is not None and neighbour.state != "halted"
+        is_halted = get_authorization(peer).get_halts_for(rank.address)
+        is_working = neighbour is not None and not is_halted
         renewals[name] = (neighbour, is_working and not leases.describe_loss(peer, rank))
         # A machine that wakes up has to see the silence several times before it acts.
         lease_ms = leases.coordinator_lease_ms(peer, rank.address)

@@ -31,6 +31,7 @@ EVENT_MESSAGES = {
     "outage": "the shared folder cannot be used: {error}; waiting for it",
     "frozen": "the shared folder has not responded for {seconds} s ({operation}); retrying",
     "silent": "the sync process has not responded for {seconds} s; restarting it",
+    "stalled": "{error}",
     "stuck": "process {pid} is blocked on the drive and cannot be killed; waiting for the drive",
     "ended": "the sync process exited ({code}); restarting it",
     "recovered": "working again",

@@ -69,6 +69,10 @@ def _tick_all(invocation: Invocation, *, is_job: bool) -> None:
     exit_code = waited_ms = 0
     errors: list[HomeError] = []
     identities = [entry for entry in invocation.identities(errors) if _is_active_here(entry[0])]
+    if errors:
+        from peer.service.tick.failures import report_damaged_identities
+
+        report_damaged_identities(invocation.home)
     labels = label_identities(identities)
     hosts_first = sorted(identities, key=lambda entry: bool(find_host_folder(entry[0])))
     plan = (
