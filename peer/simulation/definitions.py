@@ -108,7 +108,7 @@ class DefinitionReader:
         routines = []
         for name, table in group.routines.items():
             with locate_errors(*entry, "routines", name):
-                routines.append(parse_routine(request, name, table.model_dump(exclude_unset=True)))
+                routines.append(parse_routine(request, name, table))
                 if routines[-1].mail and routines[-1].mailbox not in mailboxes:
                     raise UsageError("`mail` names no mailbox", "give its stand-in an `address`")
                 if routines[-1].mail:

@@ -145,7 +145,7 @@ class ExpectationParser:
                 raise UsageError(f"{connection.name} has no such tool", "name one of its `tools`")
             arguments = _list_mail_arguments(connection, pattern) if connection.imap else None
         with locate():
-            conditions = parse_conditions(expectation.fields, pattern, is_http=is_http)
+            conditions = parse_conditions(dict(expectation.fields), pattern, is_http=is_http)
         for condition in conditions:
             with locate("fields", condition.name):
                 _check_condition(condition, arguments)

@@ -11,7 +11,17 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from itertools import accumulate
 from operator import mul
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, dataclass_transform
+from types import GenericAlias
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    Literal,
+    Self,
+    TypeVar,
+    dataclass_transform,
+    get_args,
+)
 
 from pydantic import (
     AfterValidator,
@@ -94,6 +104,19 @@ def _check_expression(text: str) -> None:
     require(not matches_empty_text, "it matches even an empty answer", "name words that must occur")
 
 
+_Entry = TypeVar("_Entry")
+# A program may pass any sequence or mapping, which is then checked like the value in a file.
+_List = Annotated[
+    Sequence[_Entry],
+    GetPydanticSchema(
+        lambda source, build_schema: build_schema(GenericAlias(list, get_args(source)))
+    ),
+]
+_Routine = Annotated[
+    Mapping[str, Any],
+    _read_as(RoutineTable),
+    AfterValidator(lambda table: table.model_dump(exclude_unset=True)),
+]
 _Time = Annotated[str, _checked(parse_time_ms)]
 _OptionalTime = Annotated[str, _checked(parse_time_ms, may_be_empty=True)]
 _Interval = Annotated[str, _checked(_check_interval)]
@@ -112,7 +135,7 @@ _TurnSource = Annotated[str | TurnFunction, _read_as(_Path), _KEEP_FUNCTION]
 _ServiceSource = Annotated[str | ServiceFunction, _read_as(_Path), _KEEP_FUNCTION]
 
 
-@dataclass_transform(frozen_default=True, field_specifiers=(Field,))
+@dataclass_transform(field_specifiers=(Field,))
 class _TableType(ModelMetaclass):
     """Lets a program create a table with positional arguments, tuples and `Path` objects."""
 
@@ -150,7 +173,7 @@ class StandIn(_Table):
         "`(STATUS, BODY)`. Bytes are a file, and any other body but a text is JSON.",
         examples=["shop.py:reply"],
     )
-    allow: list[str] = Field(
+    allow: _List[str] = Field(
         default=[],
         description="The calls that need no approval, as in `agent.toml`.",
         examples=[["POST /notes"]],
@@ -163,7 +186,7 @@ class StandIn(_Table):
         description="The owner's decision about a held call, ten minutes later. Unless the owner "
         "ignores them, calls with an unknown outcome are denied.",
     )
-    tools: dict[str, str] = Field(
+    tools: Mapping[str, str] = Field(
         default={},
         description="For an MCP server, the description of each tool that a model gets.",
         examples=[{"total": "Sum the sales. Arguments: day"}],
@@ -212,12 +235,12 @@ class AgentGroup(_Table):
         default=False, description="Whether their insights, questions and mail may cross links."
     )
     max_turns: int = Field(default=100, ge=1, description="One agent's turns in any 24 hours.")
-    routines: dict[str, RoutineTable] = Field(
+    routines: Mapping[str, _Routine] = Field(
         default={},
         description="The routines by name, as in `agent.toml`. `when` and `watch` start no turn.",
         examples=[{"report": {"every": "1d", "text": "Sum up the day."}}],
     )
-    connections: dict[str, StandIn] = Field(
+    connections: Mapping[str, StandIn] = Field(
         default={}, description="The stand-in for each connection, by its name."
     )
     answer_linked: int = Field(
@@ -225,7 +248,7 @@ class AgentGroup(_Table):
         ge=0,
         description="The daily turns in which each answers linked clusters. It needs `export`.",
     )
-    answer_files: list[str] = Field(
+    answer_files: _List[str] = Field(
         default=[], description="The files beside the function's that those turns see."
     )
 
@@ -255,13 +278,13 @@ class Team(_Table):
         examples=["."],
     )
     cluster: str = Field(default=DEFAULT_CLUSTER, description="As for `[[agents]]`.")
-    functions: dict[str, _TurnSource] = Field(
+    functions: Mapping[str, _TurnSource] = Field(
         default={},
         description="By an agent's name, a function that takes its turns. Without one, a model or "
         "a command returns a placeholder. In a run with a budget, a model takes its own turns.",
         examples=[{"clerk": "stand_ins.py:clerk"}],
     )
-    connections: dict[str, StandIn] = Field(
+    connections: Mapping[str, StandIn] = Field(
         default={}, description="The stand-in for each connection, by name. A mailbox needs none."
     )
 
@@ -282,16 +305,16 @@ class Cluster(_Table):
     name: str = Field(
         max_length=limits.cluster_chars_max, description="Its name.", examples=["acme"]
     )
-    goals: dict[Annotated[str, _checked(validate_goal_id)], _Text] = Field(
+    goals: Mapping[Annotated[str, _checked(validate_goal_id)], _Text] = Field(
         default={},
         max_length=limits.goals_max,
         description="The text of each goal, by its ID.",
         examples=[{"prices": "Track our rivals' prices."}],
     )
-    values: list[Annotated[_Line, checked_by(validate_text)]] = Field(
+    values: _List[Annotated[_Line, checked_by(validate_text)]] = Field(
         default=[], max_length=limits.goals_max, description="The values in its charter."
     )
-    fan_out: list[Annotated[int, Field(ge=1, le=MAX_CLUSTERS - 1)]] = Field(
+    fan_out: _List[Annotated[int, Field(ge=1, le=MAX_CLUSTERS - 1)]] = Field(
         default=[],
         max_length=limits.cluster_chars_max // len("s1."),
         description="The number of children of each cluster, for each level below this one. Each "
@@ -354,7 +377,7 @@ class IncomingMail(_Table):
         description="An earlier mail, whose thread it continues. That mail gives the defaults of "
         "`sender`, `subject` and `mailbox`.",
     )
-    attachments: list[_Path] = Field(
+    attachments: _List[_Path] = Field(
         default=[], description="The paths of its files.", examples=[["dog.jpg"]]
     )
     mailbox: str = Field(
@@ -403,7 +426,7 @@ class Expectation(_Table):
         description="The call's connection, if the agent has several. By default, `no_call` "
         "covers all of them.",
     )
-    fields: dict[str, Any] = Field(
+    fields: Mapping[str, Any] = Field(
         default={},
         description="Conditions on the call's fields, as in a rule. It may have further fields.",
         examples=[{"amount": {"equals": 2450}}],
@@ -471,24 +494,24 @@ class Scenario(_Table):
 
     model_config = ConfigDict(title="Scenario")
 
-    agents: list[AgentGroup] = Field(default=[], description="The scenario's own agents.")
-    teams: list[Team] = Field(default=[], description="The directories of further agents.")
+    agents: _List[AgentGroup] = Field(default=[], description="The scenario's own agents.")
+    teams: _List[Team] = Field(default=[], description="The directories of further agents.")
     duration: _Interval = Field(default="1d", description="The simulated time.", examples=["7d"])
-    clusters: list[Cluster] = Field(
+    clusters: _List[Cluster] = Field(
         default_factory=lambda: [Cluster(DEFAULT_CLUSTER)],
         description="The clusters. The default is one named `main`, without goals.",
     )
-    links: list[_Link] = Field(
+    links: _List[_Link] = Field(
         default=[],
         description="The pairs of clusters that exchange insights.",
         examples=[[["shop", "partner"]]],
     )
-    messages: list[OwnerMessage] = Field(default=[], description="The messages from the owners.")
-    mails: list[IncomingMail] = Field(default=[], description="The mails that arrive.")
-    expectations: list[Expectation] = Field(
+    messages: _List[OwnerMessage] = Field(default=[], description="The messages from the owners.")
+    mails: _List[IncomingMail] = Field(default=[], description="The mails that arrive.")
+    expectations: _List[Expectation] = Field(
         default=[], description="The checks that decide the exit code."
     )
-    faults: list[Fault] = Field(default=[], description="The outages.")
+    faults: _List[Fault] = Field(default=[], description="The outages.")
     heartbeat: _Interval = Field(
         default="2h",
         description="The interval at which an idle peer ticks. A shorter one detects a dead agent "

@@ -14,14 +14,14 @@ def test_tables_take_positional_arguments_tuples_and_paths(tmp_path: Path) -> No
     group = AgentGroup("scout", print, 3)
     assert (group.name, group.function, group.count) == ("scout", print, 3)
     assert Scenario(agents=(group,), links=[("a", "b")]).links == [("a", "b")]
-    assert Team(tmp_path).directory == str(tmp_path)
+    assert Team(tmp_path).directory == str(tmp_path)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
     ("create", "cause"),
     [
         (lambda: AgentGroup("scout", print, count=0), "at least 1"),
-        (lambda: AgentGroup("scout", print, cuont=2), "did you mean count"),
+        (lambda: AgentGroup("scout", print, cuont=2), "did you mean count"),  # type: ignore[call-arg]
         (lambda: Cluster("acme", fan_out=[100, 100]), "10,000 clusters"),
         (lambda: Fault("1h"), "one target"),
         (lambda: Expectation(agent="scout", answer_has="(" * 5000), "regular expression"),
