@@ -198,8 +198,7 @@ def open_sandbox(
         ) as temporary,
         ExitStack() as relays,
     ):
-        scratch = os.path.join(temporary, "t")
-        control = os.path.join(temporary, "s")
+        scratch, control = os.path.join(temporary, "t"), os.path.join(temporary, "s")
         os.mkdir(scratch)
         os.mkdir(control)
         environment |= protect_kernel_settings(os.path.join(temporary, "b"), environment["PATH"])

@@ -154,11 +154,14 @@ def test_database_that_a_turn_has_damaged_is_restored(clerk: Clerk) -> None:
     assert sum_prices(path) == 200
 
 
-def test_log_of_a_database_without_a_snapshot_is_left_alone(clerk: Clerk, tmp_path: Path) -> None:
+def test_log_of_a_database_without_a_snapshot_is_left_alone(
+    clerk: Clerk, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """SNAPSHOT-9."""
     path = clerk.directory / "shop.db"
     execute(path, build_schema("WAL"))
-    os.link(path, tmp_path / "other-name")
+    execute(path, "CREATE TABLE photo AS SELECT zeroblob(2000000)")
+    monkeypatch.setattr("peer.agents.snapshots.scan.MAX_FILE_BYTES", 1_000_000)
     clerk.take_turn({"note": "n"}, lambda: crash(path, REPRICE))
     plan = clerk.undo()
     assert ([file["path"] for file in plan["files"]], plan["skipped"]) == (["note"], ["shop.db"])
