@@ -6,7 +6,7 @@ import json
 import tomllib
 
 import pytest
-from jsonschema import Draft202012Validator
+from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.declaration import RUNNER_KEYS
@@ -36,7 +36,7 @@ password = "${MAIL_PASSWORD}"
 """)
 
 
-def to_config(values: dict) -> AgentConfig:
+def to_config(values: object) -> AgentConfig:
     return validate_model(AgentFile, values).to_config("/agent")
 
 
