@@ -25,10 +25,10 @@ from peer.home.clock import sleep_ms
 from peer.home.config.settings import Settings
 from peer.home.local_peer import open_peer
 from peer.home.secrets import mask_secrets
+from peer.home.shared_folder import open_absent_share
 from peer.home.storage.paths import read_identity, read_private, write_private
 from peer.home.text import one_line
 from soma_protocol.errors import SomaError
-from soma_registry.memory import MemoryShare
 
 _POLL_INTERVAL_MS = 500
 _RETRY_S = 30
@@ -106,7 +106,7 @@ class Alarm:
 
     def _load_shared_targets(self, settings: Settings) -> dict[str, NotifierState]:
         identity = read_identity(self._folder)
-        peer = open_peer(self._folder, identity, settings=settings, share=MemoryShare())
+        peer = open_peer(self._folder, identity, settings=settings, share=open_absent_share())
         with closing(peer.home):
             return {peer.short_name(each): state for each, state in load_states(peer).items()}
 

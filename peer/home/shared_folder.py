@@ -130,6 +130,15 @@ def open_share(
     return DriveShare(folder, clock.monotonic_ms, loopback)
 
 
+def open_absent_share() -> Share:
+    """Return a shared folder that is always unavailable, for work that must not touch a drive."""
+    from soma_registry.memory import MemoryShare
+
+    share = MemoryShare()
+    share.gone = True
+    return share
+
+
 def map_on_drive[T, R](path: str, function: Callable[[T], R], items: Iterable[T]) -> list[R]:
     """Call a function for each item, in several threads if a shared folder is a network drive."""
     if is_url(path) or not find_remote_mount_type(path):

@@ -8,6 +8,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import NamedTuple
 
+from peer.home.shared_folder import open_absent_share
 from peer.membership.stewards.known_admissions import read_verified_documents
 from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol import canonical, limits
@@ -22,7 +23,6 @@ from soma_protocol.governance.documents import (
     scope_contains,
 )
 from soma_protocol.governance.verify import StewardDocument
-from soma_registry.memory import MemoryShare
 
 
 def resolve_scope(signing: SigningSession, target: str | None, clusters: Iterable[str] = ()) -> str:
@@ -128,10 +128,8 @@ class _HomeArchive(NamedTuple):
 
 def detach_from_folder(signing: SigningSession) -> SigningSession:
     """Return a session that knows only the home, and so cannot hang."""
-    share = MemoryShare()
-    share.gone = True
     return dataclasses.replace(
-        signing, archive=_HomeArchive(signing), share=share, allow_offline=True
+        signing, archive=_HomeArchive(signing), share=open_absent_share(), allow_offline=True
     )
 
 

@@ -100,7 +100,7 @@ def test_halt_among_junk_files_is_found_within_bounded_ticks(
     write_junk(network, 300)
     sign_halt(network.signing, "*", "")
     assert 2 <= count_ticks_until_halted(network) <= 22, "300 files at 20 per scan, 3 ticks of 4"
-    assert network.problem_keys("scout") == ["junk_files"]
+    assert network.problem_keys("scout") == ["junk_files", "dead_peer:core"]  # Only scout ticked.
     network.resume_all()
     network.run_rounds(45)
     sign_halt(network.signing, "*", "")
