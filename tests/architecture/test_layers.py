@@ -391,12 +391,14 @@ def test_modules_have_no_global_state_beyond_an_explicit_allowlist(
 def list_loaded_modules(sources: list[Source]) -> set[str]:
     """Import the given modules in a new interpreter and return the names in its `sys.modules`.
 
-    The models of files are left out. Other modules import them only to check a file.
+    The models of files are left out. Other modules import them only to check a file. So is the
+    simulator, whose input is such a model.
     """
     names = [
         re.sub(r"^(protocol|registry)/|(/__init__)?\.py$", "", source.path).replace("/", ".")
         for source in sources
         if not source.path.endswith("__main__.py")
+        and not source.path.startswith(("peer/simulation/", "peer/interfaces/api/simulate.py"))
         and not re.search(r"(?m)^(from [\w.]+toml_model import|class TomlModel)", source.text)
     ]
     program = "import sys; [__import__(name) for name in sys.argv[1:]]; print(*sys.modules)"

@@ -13,7 +13,6 @@ import click
 
 from peer.engines.variables import override_environment
 from peer.home.text import format_count, one_line
-from peer.interfaces.api.simulate import simulate_seeds
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
@@ -66,6 +65,8 @@ def command(
 
     Your home and network are not changed, but the functions run without a sandbox.
     """  # noqa: D301 - Click needs the backspace character.
+    from peer.interfaces.api.simulate import simulate_seeds  # Its models need pydantic.
+
     report_path = Path(f"{Path(scenario).stem}{REPORT_INFIX}html").absolute()
     report.check_writable(report_path)
     # Anything that an agent prints must stay out of the result.
