@@ -10,12 +10,12 @@
     dates       times outside the range of the C library
     terminal    terminal detection and width
     sleep       keeping the machine awake
-    files       open flags, permission bits and durable writes
+    files       open flags, permission bits, durable writes, and sync tools' conflict copies
     deletion    deleting an untrusted directory tree; see also `temporary`
     system      the current user, the data directory and the boot id
     web         listening sockets and the browser; see also `unix_sockets` and `relay`
     networks    the networks of this machine's interfaces
-    drives      the file system type of a path; see also `conflict_copies`
+    drives      the file system type of a path
 
 `job_objects` serves `process_trees` on Windows. `workspace_tools` has the API agent's tools.
 `document_parser` converts a PDF file or a spreadsheet to text, in a sandbox.

@@ -14,6 +14,7 @@ import datetime
 import io
 import logging
 import re
+import struct
 import sys
 import warnings
 import zipfile
@@ -167,9 +168,13 @@ def _guard_layouts(
     list_layouts: Callable[[str], Iterator[_Layout]], name: str
 ) -> Iterator[_Layout | None]:
     """Yield a sheet's layouts, and then None if the rest cannot be read."""
+    from xlrd.biffh import XLRDError
+    from xlrd.compdoc import CompDocError
+
+    errors = (CompDocError, EOFError, OSError, SyntaxError, XLRDError, struct.error, zlib.error)
     try:
         yield from list_layouts(name)
-    except Exception:  # noqa: BLE001 - the libraries have no common error, and the values remain
+    except (*errors, zipfile.BadZipFile, *_DATA_ERRORS):  # Invalid XML is a `SyntaxError`.
         yield None
 
 
@@ -249,7 +254,8 @@ def _list_ods_layouts(content: bytes, name: str) -> Iterator[_Layout]:
             start, column_count = column_count, column_count + count(element, "columns")
             hidden_columns += range(start, min(column_count, _MAX_COLUMNS)) if is_hidden else ()
         elif is_wanted and (event, tag) == ("end", "table-row"):
-            texts, end = {}, 0
+            texts: dict[int, str] = {}
+            end = 0
             for cell in element:
                 start, end = end, min(end + count(cell, "columns"), _MAX_COLUMNS)
                 if cell.get(_ODS_TYPE) in ("currency", "float", "percentage"):

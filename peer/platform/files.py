@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import sys
 import time
 
@@ -41,6 +42,22 @@ __all__ = [
 
 HAS_PERMISSION_BITS = sys.platform != "win32"
 CAN_RENAME_OPEN_FILES = sys.platform != "win32"
+CONFLICT_PROBLEM = "is a sync tool's conflict copy"
+CONFLICT_REMEDY = "merge it into the original, and delete it"
+# Dropbox translates these words.
+_CONFLICT_WORDS = (
+    "conflicted copy|in konflikt stehende kopie|copie en conflit|copia en conflicto"
+    "|copia in conflitto|cópia em conflito|競合コピー|case clash from|sfconflict|edit conflict"
+)
+_CONFLICT_PATTERNS = (
+    r"\.sync-conflict-\d{8}-\d{6}",  # Syncthing.
+    # Dropbox, Nextcloud, Obsidian, Proton Drive and Seafile add a date.
+    rf"\((?=[^()]*(?:{_CONFLICT_WORDS}))[^()]*\d{{4}}-?\d\d-?\d\d",
+    r"\((?:conflicted copy|(?:case|selective sync|unicode encoding) conflict)(?: \d+)?\)",
+    r"_conflict-\d{8}-\d{6}",  # ownCloud.
+    r"_\w{3}-\d\d-\d{6}-\d{4}_\w*conflict",  # Synology Drive.
+    r"\.conflict\d+$",  # rclone bisync.
+)
 
 
 def set_file_time(descriptor: int, path: str, time_s: float) -> None:
@@ -83,3 +100,14 @@ def predict_write_errno(path: str) -> int | None:
         if disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0):
             return errno.ENOSPC
     return None
+
+
+def is_conflict_copy(name: str) -> bool:
+    """Return whether a file or a folder is a sync tool's copy of the losing version of a change.
+
+    Only a name that a person would not choose counts, so `notes (2).md` is an ordinary file.
+    """
+    name = name.lower()
+    # A watch asks about thousands of names, and this test is much faster.
+    has_word = "nfli" in name or "clash" in name or "競合" in name
+    return has_word and bool(re.search("|".join(_CONFLICT_PATTERNS), name))

@@ -21,8 +21,8 @@ from peer.agents.turns.store import TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.platform.conflict_copies import is_conflict_copy
 from peer.platform.encoding import decode_bytes
+from peer.platform.files import is_conflict_copy
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.platform.untrusted_trees import open_parent
 from peer.trust.policy import Action, build_classifier

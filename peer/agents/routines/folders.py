@@ -8,7 +8,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
-from peer.platform.conflict_copies import CONFLICT_PROBLEM, is_conflict_copy
+from peer.platform.files import CONFLICT_PROBLEM, is_conflict_copy
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 

@@ -23,8 +23,8 @@ from peer.agents.definition.directory import (
 )
 from peer.home.schedule import NEVER
 from peer.home.text import Row, one_line
-from peer.platform.conflict_copies import CONFLICT_PROBLEM, CONFLICT_REMEDY, is_conflict_copy
 from peer.platform.encoding import decode_bytes
+from peer.platform.files import CONFLICT_PROBLEM, CONFLICT_REMEDY, is_conflict_copy
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 

@@ -37,8 +37,8 @@ from peer.engines.references import (
 from peer.engines.skill_format import MAX_SKILL_BYTES, SkillError, parse_skill
 from peer.home.text import one_line
 from peer.home.untrusted import quote_request, quote_untrusted
-from peer.platform.conflict_copies import CONFLICT_PROBLEM, CONFLICT_REMEDY, is_conflict_copy
 from peer.platform.encoding import decode_bytes, decode_ending
+from peer.platform.files import CONFLICT_PROBLEM, CONFLICT_REMEDY, is_conflict_copy
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 

@@ -17,8 +17,8 @@ from pathlib import PurePath
 from peer.engines.catalog import list_equipment_paths, list_programs
 from peer.engines.catalog.descriptor import AgentProgram
 from peer.home.repository import find_repository
-from peer.platform.conflict_copies import CONFLICT_PROBLEM, is_conflict_copy
 from peer.platform.encoding import DecodedText, decode_bytes
+from peer.platform.files import CONFLICT_PROBLEM, is_conflict_copy
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record

@@ -30,8 +30,8 @@ from peer.engines.skill_format import (
     parse_skill,
 )
 from peer.home.text import one_line
-from peer.platform.conflict_copies import CONFLICT_PROBLEM, is_conflict_copy
 from peer.platform.encoding import decode_bytes
+from peer.platform.files import CONFLICT_PROBLEM, is_conflict_copy
 from soma_protocol.records import record
 
 MAX_SOURCE_BYTES = 32 << 20
