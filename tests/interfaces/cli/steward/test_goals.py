@@ -151,7 +151,7 @@ def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> Non
     file = peer.base / "x.toml"
     for text in ("goals = ", '[[policy]]\neffect = "send"\nverdict = "aprove"\n', "a = 1"):
         file.write_text(text)
-        assert "x.toml: " in peer("charter", "sign", str(file), code=2).stderr
+        assert "x.toml, line " in peer("charter", "sign", str(file), code=2).stderr
     file.write_bytes(b"caf\xe9")
     assert "UTF-8" in peer("charter", "sign", str(file), code=2).stderr
     peer("charter", "sign", "missing.toml", code=2)
