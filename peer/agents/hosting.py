@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
+from peer.agents.call_archive import archive_calls
 from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.kept_servers import stop_kept_servers
 from peer.agents.connections.states import reset_problems
@@ -36,7 +37,6 @@ from peer.agents.definition.directory import (
 from peer.agents.definition.document import Definition, build_definition
 from peer.agents.definition.editing import SPARE_FILE, keep_spare_definition
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
-from peer.agents.journal.archive import archive_calls
 from peer.agents.peers import find_new_host
 from peer.agents.replication.copies import delete_copy, get_copy_folder, list_copy_names
 from peer.agents.replication.machines import list_other_machines

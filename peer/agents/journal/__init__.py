@@ -4,5 +4,4 @@ store         The entries.
 replay        The rules for recording and replaying any action.
 mail          Those rules applied to the items that a turn sends.
 descriptions  The entries as text, for briefings and the log.
-archive       The changing calls of an agent whose database is deleted.
 """

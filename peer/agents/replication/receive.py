@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.agents.journal.archive import archive_calls
+from peer.agents.call_archive import archive_calls
 from peer.agents.replication.channel import Channel
 from peer.agents.replication.copies import (
     COPIES_LOCK,

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
+from peer.agents.call_archive import load_former_calls
 from peer.agents.connections.store import CALL
-from peer.agents.journal.archive import load_former_calls
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
 from peer.agents.moving.handover import end_handover
