@@ -103,16 +103,16 @@ def test_task_on_another_machine_stops_and_can_be_retried(machines: Machines) ->
     old, laptop, server = machines.old_laptop, machines.laptop, machines.server
     old("squad", "add", "dev", "kay", "core")
     machines.old_server("config", "set", "work.worker", "yes")
-    for cli in (machines.old_server, machines.old_server, old):
-        settle(cli)
+    for released in (machines.old_server, machines.old_server, old):
+        settle(released)
     task = old("do", "Again.", "--method", "echo", "--on", "core", "--json").json["id"]
     settle(old)
     assert task[:8] in laptop("status").stderr
     assert laptop("task", "show", task, "--json").json["state"] == "failed"
     settle(server)
     laptop("task", "retry", task)
-    for released in (laptop, server, laptop, server, laptop):
-        settle(released)
+    for cli in (laptop, server, laptop, server, laptop):
+        settle(cli)
     assert laptop("task", "show", task, "--json").json["state"] == "done"
 
 
