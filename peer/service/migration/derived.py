@@ -19,6 +19,7 @@ _KINDS_SENT_ONCE = (PendingApprovals, InboxUpdate, Listing)
 _SELECT_UNREAD = (
     "SELECT row_id, data FROM item"
     " WHERE kind = ? AND NOT understood AND state IN ('new', 'processed')"
+    " AND json_type(CAST(data AS TEXT), '$.salt') IS NOT NULL"  # A spent item is only a stub.
 )
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 import sqlite3
 from contextlib import closing
-from functools import cache
 from typing import NamedTuple
 
 from peer.home.storage.database import SCHEMA_VERSION, Database
@@ -66,7 +65,6 @@ def _read_schema(db: sqlite3.Connection) -> dict[str, _Definition]:
     return {name: _Definition(*rest) for name, *rest in db.execute(_SELECT_DEFINITIONS)}
 
 
-@cache
 def _load_current_schema() -> dict[str, _Definition]:
     with closing(Database(":memory:")) as db:
         return {name: _Definition(*rest) for name, *rest in db.read(_SELECT_DEFINITIONS)}

@@ -135,7 +135,7 @@ def test_link_and_mixed_versions_lose_no_mail(machines: Machines) -> None:
 def test_job_of_the_release_migrates_its_home_and_keeps_ticking(machines: Machines) -> None:
     """FORMAT-192."""
     server = machines.server
-    machines.old_server("config", "schedule", "install", "--no-daemon", "--every", "1m")
+    machines.old_server("config", "schedule", "install", "--no-daemon")
     wait_for_processes(server)
     [command] = re.findall(r" peer (tick .*?) >>", machines.tools.crontab or "")
     query(server.get_peer_dir("core"), "DELETE FROM key_value WHERE name = 'tick_started_at'")
