@@ -71,16 +71,20 @@ class Locator:
         """
         if os.environ.get(RESTRICTED_VARIABLE):
             refuse_restricted_action()
-        home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
+        home = self.locate_home()
         paths.check_owner(home)
         paths.refuse_old_home(home)
-        home = os.path.abspath(home)  # Git and agents run in other directories.
         if paths.list_outdated_peers(home):
             from peer.service.migration.home import migrate_home  # A home needs this only once.
 
             for report in migrate_home(home):
                 self._show_migration(report)
         return home
+
+    def locate_home(self) -> str:
+        """Return the path of the home without opening it, or raise `UsageError`."""
+        home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
+        return os.path.abspath(home)  # Git and agents run in other directories.
 
     def _show_migration(self, report: str) -> None:
         """Show the report on a migrated peer. By default, only its status refers to that."""

@@ -43,7 +43,8 @@ def test_modules_use_only_the_code_and_tables_of_their_own_part(sources: list[So
         if manifest.tables
         for table in TABLE_DEFINITION.findall(Path(manifest.get_path(manifest.tables)).read_text())
     }
-    for source in sources:
+    # A step converts the tables of a released format, even while their part is absent.
+    for source in (each for each in sources if "/migration/steps/" not in each.path):
         used = {table_owners.get(table, "") for table in TABLE_USE.findall(source.text)} - {""}
         for name in used.union(EXTENSION_NAME.findall(source.text)):
             assert get_owner(source.path) == name, f"{source.path} uses {name}"

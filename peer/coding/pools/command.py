@@ -11,7 +11,7 @@ from peer.coding.pools.worker.foreground import PoolWorker, PoolWorkerOptions
 from peer.home.config.settings import parse_settings_text
 from peer.home.config.toml_source import read_source
 from peer.home.validation import parse_duration_ms
-from peer.interfaces.cli.secret_input import read_secret_file
+from peer.interfaces.cli.prompts import read_secret_file
 from peer.platform.system import list_stop_signals
 from peer.service.daemon.supervisor import DaemonSpec, EventFields
 from peer.trust.governance.ticket_codes import extract_code

@@ -20,9 +20,9 @@ from peer.engines.connect.connector import HOME_EXPOSURE, Connector
 from peer.home.config.settings import resolve_settings
 from peer.home.config.settings_editor import save_setting
 from peer.home.local_peer import open_peer
-from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
+from peer.interfaces.cli.prompts import shorten_paths
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.setup_steps import SetupResult, SetupStep
 from peer.interfaces.locator import Locator

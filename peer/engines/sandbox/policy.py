@@ -127,8 +127,8 @@ class SandboxAdditions:
         clone: The user's own clone of the repository on this machine, or "".
         private: Further directories that stay hidden whatever the settings say.
         registries: The package registries that can be reached, each with the user's mirrors.
-        has_private_tmp: Whether `/tmp` can be written on Linux, although its files vanish. Builds
-            and tests often name that directory, and they work on a copy of the user's files.
+        has_private_tmp: Whether `/tmp` can be written on Linux, although its files vanish. Builds,
+            tests and MCP servers often name that directory, and no model can make them adapt.
     """
 
     home: str = ""

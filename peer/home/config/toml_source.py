@@ -137,6 +137,11 @@ def parse_toml(path: str, source: str, *, allows_controls: bool = False) -> dict
     return values
 
 
+def format_place(path: str, source: str, *location: str | int) -> str:
+    """Return the file and the line of a key, as every error about a TOML file begins."""
+    return f"{path}, line {find_line(source, location)}"
+
+
 @contextmanager
 def locate_errors(path: str, source: str, *location: str | int) -> Iterator[None]:
     """Add the file, the line and the key to each `UsageError` of the block.

@@ -17,7 +17,7 @@ from peer.agents.definition.oauth import get_redirect_uri
 from peer.agents.hosting import AgentPlan, open_agent
 from peer.agents.teams import list_missing_secrets
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.cli.secret_input import ask_secret, warn_if_unmaskable
+from peer.interfaces.cli.prompts import ask_secret, warn_if_unmaskable
 from peer.interfaces.formatting import output
 from peer.platform.pasted_lines import LineReader, allow_long_lines
 from peer.platform.terminal import is_terminal

@@ -8,7 +8,7 @@ import click
 
 from peer.home.storage.paths import expand_user_path
 from peer.home.validation import check_utf8
-from peer.interfaces.cli.secret_input import review_pasted_secret
+from peer.interfaces.cli.prompts import review_pasted_secret
 from peer.interfaces.cli.signing import read_passphrase
 from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError

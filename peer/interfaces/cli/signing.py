@@ -24,7 +24,7 @@ from peer.home.storage.paths import expand_user_path
 from peer.home.validation import parse_scope
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import context_option
-from peer.interfaces.cli.secret_input import review_pasted_secret
+from peer.interfaces.cli.prompts import review_pasted_secret
 from peer.interfaces.cli.visitors import open_as_visitor
 from peer.interfaces.formatting import output
 from peer.membership.stewards.charters import list_charters

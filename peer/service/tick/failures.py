@@ -63,6 +63,12 @@ def report_damaged_identities(home: str) -> None:
             report_stoppage(folder, str(error))
 
 
+def report_refused_migration(home: str, error: SomaError) -> None:
+    """Report a stoppage for each peer of a home that still has an earlier format."""
+    for folder in list_outdated_peers(home):
+        report_stoppage(folder, str(error), grace_s=GRACE_S)
+
+
 def confirm_tick(peer: LocalPeer) -> None:
     """Record that the ticks of a machine and of its agents have worked, which ends a stoppage."""
     if peer.folder is not None:

@@ -37,7 +37,7 @@ def engines(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def confirm(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Pretend that there is a terminal, and return the stand-in for its confirmations."""
-    for module in ("confirmation", "logins", "secret_input"):
+    for module in ("prompts", "logins"):
         monkeypatch.setattr(f"peer.interfaces.cli.{module}.is_terminal", lambda _: True)
     monkeypatch.setattr("click.confirm", mock := Mock(return_value=True))
     return mock

@@ -47,7 +47,7 @@ def read_secret(laptop: Machine) -> str | None:
 
 
 def answer_prompts(monkeypatch: pytest.MonkeyPatch, secret: str, answer: str) -> None:
-    for module in ("secret_input", "passphrases"):
+    for module in ("prompts", "passphrases"):
         monkeypatch.setattr(f"peer.interfaces.cli.{module}.is_terminal", lambda _: True)
     monkeypatch.setattr("click.termui.hidden_prompt_func", lambda _: secret)
     monkeypatch.setattr("click.confirm", lambda *_, **__: answer == "yes")

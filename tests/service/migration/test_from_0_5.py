@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.peer_cli import PeerCli
 from tests.support.releases.machines import (
     Machines,
     check_kills,
@@ -38,14 +39,10 @@ def machines(written: Machines) -> Iterator[Machines]:
         yield written
 
 
-def test_unfinished_work_ends_once_and_no_right_grows(machines: Machines) -> None:
-    """FORMAT-2, FORMAT-180, FORMAT-181."""
-    laptop, server = machines.laptop, machines.server
-    clerk, stock = server.get_peer_dir("clerk"), server.get_peer_dir("stock")
+def check_agents(server: PeerCli) -> None:
+    """Migrate the server, and check its report and the rights of its agents."""
+    stock = server.get_peer_dir("stock")
     next_turn = query(stock, "SELECT value FROM key_value WHERE name = 'next_turn_at'")
-    notices = query(clerk, "SELECT id FROM item WHERE is_local AND auto AND kind = 'note'")
-    earlier = list_texts(machines.old_laptop)
-
     report = server("agent", "list").stderr
     check_schemas(server)
     assert re.findall(r"add (\w+) --every", report) == ["stock"]
@@ -60,6 +57,15 @@ def test_unfinished_work_ends_once_and_no_right_grows(machines: Machines) -> Non
     sql = "SELECT json_extract(options, '$.private') FROM task"
     assert query(server.get_peer_dir("core"), sql) == [(1,)]
 
+
+def test_unfinished_work_ends_once_and_no_right_grows(machines: Machines) -> None:
+    """FORMAT-2, FORMAT-180, FORMAT-181."""
+    laptop, server = machines.laptop, machines.server
+    clerk = server.get_peer_dir("clerk")
+    notices = query(clerk, "SELECT id FROM item WHERE is_local AND auto AND kind = 'note'")
+    earlier = list_texts(machines.old_laptop)
+
+    check_agents(machines.server)
     settle(laptop)
     [question] = list_actions(laptop, "question")
     laptop("message", "reply", question["id"], "seven")

@@ -23,6 +23,7 @@ from peer.trust.approvals.kinds import build_approval, hash_content
 from soma_protocol.errors import HomeError, HumanNeededError
 from tests.conftest import PACKAGES
 from tests.support.peer_cli import ROOT
+from tests.support.polling import wait_until
 from tests.support.releases.machines import (
     Machines,
     check_kills,
@@ -457,3 +458,16 @@ def test_backup_leads_back_to_the_release_and_forward_again(machines: Machines) 
 def test_stewards_backup_signs_on_a_new_machine(machines: Machines) -> None:
     """FORMAT-2."""
     check_steward_backup(machines)
+
+
+@pytest.mark.slow
+def test_phone_hears_that_a_refused_migration_has_stopped_the_job(machines: Machines) -> None:
+    """NOTIFY-14."""
+    folder = machines.laptop.get_peer_dir("kay")
+    query(folder, "PRAGMA user_version = 21")
+    machines.laptop("tick", "--scheduled", code=1)
+    wait_until(lambda: machines.telegram.texts, timeout_s=60)
+    query(folder, "PRAGMA user_version = 22")
+    settle(machines.laptop)
+    assert "Work has stopped" in machines.telegram.texts[0]
+    assert sum("Work has resumed" in text for text in machines.telegram.texts) == 1

@@ -224,7 +224,7 @@ def _open_sandbox(
             inputs=[folder for folder in folders if not has_prefix(folder, system_directories())],
             programs=list(filter(os.path.isfile, paths)),
             additions=SandboxAdditions(
-                home=state, private=tuple(each.directory for each in agents)
+                home=state, private=tuple(each.directory for each in agents), has_private_tmp=True
             ),
         ) as sandbox,
         open_endpoints(sandbox, connection.hosts) as connected,

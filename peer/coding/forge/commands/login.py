@@ -14,7 +14,7 @@ from peer.coding.forge.polling.repositories import locate_source
 from peer.coding.tasks.dispatch.launcher import start_worker
 from peer.home.caller import require_user
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.secret_input import ask_secret
+from peer.interfaces.cli.prompts import ask_secret
 from peer.interfaces.formatting import output
 from peer.platform.terminal import is_terminal
 

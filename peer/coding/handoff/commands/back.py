@@ -16,8 +16,8 @@ from peer.coding.handoff.commands import group
 from peer.coding.tasks.formatting.findings import escape_path
 from peer.engines.omissions import format_omissions
 from peer.home.text import format_count
-from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.formatting import output
 from peer.platform.terminal import is_terminal
 from soma_protocol.records import replace

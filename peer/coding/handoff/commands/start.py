@@ -21,9 +21,9 @@ from peer.coding.tasks.cli.submission import (
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.waiting import wait_for_start
 from peer.home.validation import validate_timeout
-from peer.interfaces.cli.confirmation import confirm_changes
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
+from peer.interfaces.cli.prompts import confirm_changes
 from peer.interfaces.formatting import output
 
 _SESSION_WAIT_S = 30

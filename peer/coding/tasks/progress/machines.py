@@ -23,7 +23,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.neighbours import Neighbour
 from peer.home.storage.paths import is_url
-from peer.home.storage.problems import OUTAGE_REMEDY
 from peer.home.text import format_duration, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_squad_pools
@@ -126,7 +125,8 @@ def _find_silence(peer: LocalPeer, neighbour: Neighbour) -> Progress | None:
 def describe_outage(peer: LocalPeer, state: ProgressState) -> Progress:
     """Return the obstacle that this machine cannot use the shared folder."""
     reason = f"{peer.name} cannot reach the shared folder"
-    return Progress(state, "outage", peer.name, reason, OUTAGE_REMEDY)
+    outage = peer.home.problems.get_outage()
+    return Progress(state, "outage", peer.name, reason, outage.remedy if outage else "")
 
 
 def find_lost_contact(peer: LocalPeer, task: Task) -> Progress | None:

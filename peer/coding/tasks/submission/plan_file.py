@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from peer.coding.tasks.budgets.limits import to_micro_usd
 from peer.coding.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.coding.tasks.submission.request import NewTask
-from peer.home.config.toml_lines import find_line
-from peer.home.config.toml_source import locate_errors, read_source
+from peer.home.config.toml_source import format_place, locate_errors, read_source
 from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import field_names, replace
@@ -52,8 +51,8 @@ class Plan(NamedTuple):
         except (UsageError, NotFoundError, HumanNeededError) as error:
             if not key and isinstance(error, NotFoundError):
                 key = "on" if self.tasks[name].options.on else "squad"
-            line = find_line(self.source, ("task", list(self.tasks).index(name), key))
-            raise type(error)(f"{self.path}, line {line}: task {name}: {error}") from error
+            place = format_place(self.path, self.source, "task", list(self.tasks).index(name), key)
+            raise type(error)(f"{place}: task {name}: {error}") from error
 
     def sort_by_dependencies(self) -> list[str]:
         """Return the names of the tasks, each after its dependencies.

@@ -29,7 +29,7 @@ from peer.interfaces.chat.invitations import (
 from peer.interfaces.chat.pairing import CODE_LIFETIME_MINUTES, pair_bot, remove_bot
 from peer.interfaces.cli.groups import PeerGroup
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.secret_input import ask_secret
+from peer.interfaces.cli.prompts import ask_secret
 from peer.interfaces.conversation import list_agents_naming
 from peer.interfaces.formatting import output
 from peer.service.scheduling.service import read_service_status

@@ -10,10 +10,10 @@ from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage.paths import expand_user_path
 from peer.home.text import format_minute, format_timestamp
 from peer.interfaces.cli.arguments import parse_shared_folder
-from peer.interfaces.cli.confirmation import confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.passphrases import BACKUP_PASSPHRASE_OPTION, obtain_backup_passphrase
+from peer.interfaces.cli.prompts import confirm_changes, shorten_paths
 from peer.interfaces.formatting import output
 from peer.platform.terminal import is_terminal
 from peer.service.backup.confirmation import (

@@ -13,11 +13,11 @@ from peer.home.keys import is_key_encrypted
 from peer.home.schedule import describe_schedule
 from peer.home.storage.paths import list_identities
 from peer.interfaces.cli.arguments import parse_shared_folder
-from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
+from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.signing import (
     hold_signing_lock,
     new_passphrase_options,

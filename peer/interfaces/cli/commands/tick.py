@@ -52,6 +52,7 @@ def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> 
     """
     if is_background:  # The service of the whole home must not inherit an agent's sandbox.
         require_user(Caller(), "run the scheduled job")
+        _open_home_or_report(invocation)
     apply_user_environment(invocation.home, keep_own=not is_background)
     if all_peers or is_background:
         _tick_all(invocation, is_job=is_background)
@@ -60,6 +61,17 @@ def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> 
     report = _run_tick(folder, identity)
     output.print_committed(invocation, report, lambda: format_tick_report(report))
     raise click.exceptions.Exit(_report_exit_code(report))
+
+
+def _open_home_or_report(invocation: Invocation) -> str:
+    """Return the home. If its migration is refused, all work stops, so tell the user (NOTIFY-14)."""
+    try:
+        return invocation.home
+    except SomaError as error:
+        from peer.service.tick.failures import report_refused_migration
+
+        report_refused_migration(invocation.locate_home(), error)
+        raise
 
 
 def _tick_all(invocation: Invocation, *, is_job: bool) -> None:

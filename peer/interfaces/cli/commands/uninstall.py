@@ -6,9 +6,9 @@ import os
 
 import click
 
-from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.uninstall import (
     apply_uninstall,

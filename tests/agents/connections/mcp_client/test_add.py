@@ -14,7 +14,7 @@ from peer.agents.connections.mcp_client.transport import McpTransport
 from peer.agents.connections.transport import Tool, ToolListing
 from peer.agents.definition import engine_keys as definition
 from peer.home.secret_files import load_connection_secrets
-from peer.interfaces.cli import confirmation, mcp_servers
+from peer.interfaces.cli import mcp_servers, prompts
 from tests.support.agent_machines import ADD, Machine
 from tests.support.agents import docs_server
 
@@ -157,7 +157,7 @@ def test_new_agent_is_offered_the_import_at_a_terminal(
     answers: str,
     count: int,
 ) -> None:
-    for module in (confirmation, mcp_servers):
+    for module in (prompts, mcp_servers):
         monkeypatch.setattr(module, "is_terminal", lambda _: True)
     (directory / ".mcp.json").write_text('{"mcpServers": {"a": {"command": "server"}}}')
     laptop(*ADD, "clerk", "clerk", "--run", "cat", stdin=answers)

@@ -31,11 +31,11 @@ from peer.home.secret_files import load_connection_secrets
 from peer.home.text import format_count, one_line
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.hosts import open_host, open_steward
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.logins import ask_missing_logins, ask_missing_secrets
 from peer.interfaces.cli.mcp_servers import ServerImport, finish_servers
+from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.agents import AddedAgent, add_agent, add_team, remove_agent

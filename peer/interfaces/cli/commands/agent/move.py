@@ -30,9 +30,9 @@ from peer.home.text import Row, format_count, format_duration, format_timestamp
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.hosts import open_host, open_steward
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.installation.agents import finish_move

@@ -20,7 +20,7 @@ from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.logins import log_in
 from peer.interfaces.cli.mailboxes import try_mailbox
-from peer.interfaces.cli.secret_input import ask_secret, warn_if_unmaskable
+from peer.interfaces.cli.prompts import ask_secret, warn_if_unmaskable
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from soma_protocol.errors import NotFoundError, UsageError

@@ -11,8 +11,8 @@ from peer.agents.snapshots.undo import apply_undo, plan_undo
 from peer.agents.status import open_local_agents
 from peer.home.caller import require_user
 from peer.interfaces.cli.commands.agent import group
-from peer.interfaces.cli.confirmation import confirm_changes
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.prompts import confirm_changes
 from peer.interfaces.formatting import output, undo
 from peer.interfaces.parameters import parse_name
 from peer.service.tick.agents import tick_agent
