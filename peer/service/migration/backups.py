@@ -14,6 +14,7 @@ from peer.service.migration.steps.stored_peer import StoredPeer
 from peer.service.migration.upgrade import decode_upgrade
 
 WAY_BACK_FILE = "README.txt"
+SET_ASIDE_FILE = "unusable.db"  # In the directory of a copy.
 _WAY_BACK = """\
 Each peer, agent and copy of an agent has its own backup-{release}. Erasures do not
 reach these, so delete them when you are satisfied.
@@ -66,6 +67,14 @@ def save_backup(peer: StoredPeer, step: Step) -> None:
         paths.replace_durably(draft, str(backup / paths.DATABASE_FILE))
     finally:
         paths.delete_database(draft)  # A part of it may have filled the disk.
+
+
+def set_aside_copy(folder: Path) -> None:
+    """Move an unusable copy of an agent out of the way. Its machine then sends it again."""
+    for suffix in ("-wal", ""):
+        if (file := folder / f"{paths.DATABASE_FILE}{suffix}").exists():
+            paths.replace_durably(str(file), str(folder / f"{SET_ASIDE_FILE}{suffix}"))
+    paths.delete_database(str(folder / paths.DATABASE_FILE))
 
 
 def restore_database(agent: StoredPeer) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
+from pathlib import Path
 
 from peer.agents.definition.config import decode_agent_config, save_agent_config
 from peer.agents.definition.editing import keep_spare_definition
@@ -11,6 +11,7 @@ from peer.agents.replication.copies import MALFORMED_ROW_ERRORS, list_copy_folde
 from peer.agents.replication.rows import RowStore
 from peer.home.item_kinds import load_stored_item
 from peer.home.storage import Home, open_home_in, paths, state_keys
+from peer.service.migration.backups import set_aside_copy
 from soma_protocol import canonical
 from soma_protocol.messages import InboxUpdate, Listing, PendingApprovals, parse_body
 
@@ -34,12 +35,12 @@ def rebuild_derived(folder: str) -> None:
             with keep_spare_definition(home), home.transaction():
                 _derive_config(home)
     for copy_folder in list_copy_folders(folder):
-        if os.path.exists(path := os.path.join(copy_folder, paths.DATABASE_FILE)):
+        if Path(copy_folder, paths.DATABASE_FILE).exists():
             try:
                 with closing(open_home_in(copy_folder)) as copy, copy.transaction():
                     _derive_config(copy)
             except MALFORMED_ROW_ERRORS:
-                paths.delete_database(path)  # It has a backup, and its machine sends it again.
+                set_aside_copy(Path(copy_folder))
 
 
 def _derive_config(home: Home) -> None:

@@ -6,7 +6,6 @@ left alone, because its other edits have not been confirmed.
 
 from __future__ import annotations
 
-import os
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -32,7 +31,7 @@ def read_files(peer: StoredPeer) -> None:
     """Give a peer its `settings` and `definition`, or raise `UsageError` for invalid settings."""
     path = peer.folder / SETTINGS_FILE
     try:
-        peer.settings = _parse(str(path), _read_settings(peer))
+        peer.settings = _parse(str(path), _read(peer.folder / SETTINGS_FILE))
     except TomlError as error:
         raise UsageError(f"{path}: {error}", "correct it; the home was left unchanged") from error
     if stored := peer.get_state(state_keys.AGENT_DEFINITION.name):
@@ -49,7 +48,7 @@ def store_changes(peer: StoredPeer, release: str) -> None:
             peer.put_state(state_keys.AGENT_DEFINITION.name, edited)
         except TomlError:
             peer.notes.append(_NOT_IN_FILE)
-    path, old = str(peer.folder / SETTINGS_FILE), _read_settings(peer)
+    path, old = str(peer.folder / SETTINGS_FILE), _read(peer.folder / SETTINGS_FILE)
     try:
         new = _edit(path, old, peer.settings)
     except TomlError:  # The values matter more than the layout, which the backup has.
@@ -69,8 +68,10 @@ def write_files(folder: str, directory: str | None) -> None:
     with closing(open_home_in(folder)) as home:
         if (upgrade := decode_upgrade(home.state.get(state_keys.UPGRADE))) is None:
             return
-        if upgrade.settings is not None:
-            paths.write_private(os.path.join(folder, SETTINGS_FILE), upgrade.settings.encode())
+        path, backup = Path(folder, SETTINGS_FILE), locate_backup(folder, upgrade.release)
+        # An edit since the commit is kept. Any setting that is left over is then named as unknown.
+        if upgrade.settings is not None and _read(path) == _read(backup / SETTINGS_FILE):
+            paths.write_private(str(path), upgrade.settings.encode())
         for name in upgrade.obsolete_files:
             Path(folder, name).unlink(missing_ok=True)
         notes = upgrade.notes
@@ -78,8 +79,7 @@ def write_files(folder: str, directory: str | None) -> None:
             if directory is None:
                 config = canonical.decode(home.state.get(state_keys.AGENT_CONFIG) or b"")
                 directory = config["directory"]
-            backup = locate_backup(folder, upgrade.release) / DEFINITION_FILE
-            if not _update_definition(directory, backup, stored):
+            if not _update_definition(directory, backup / DEFINITION_FILE, stored):
                 notes = [*dict.fromkeys([*notes, _NOT_IN_FILE])]
         with home.transaction():
             home.state.put(
@@ -101,8 +101,7 @@ def _update_definition(directory: str, backup: Path, new: bytes) -> bool:
     return False
 
 
-def _read_settings(peer: StoredPeer) -> bytes:
-    path = peer.folder / SETTINGS_FILE
+def _read(path: Path) -> bytes:
     return path.read_bytes() if path.exists() else b""
 
 

@@ -122,9 +122,9 @@ def _convert_databases(home: str, folders: Sequence[str], locks: ExitStack) -> N
             with _isolate_failure(peer, malformed):
                 backups.save_backup(peer, step)
         for peer in sorted(old_peers, key=lambda peer: peer.host is None):
-            if peer in malformed:  # Its machine sends it again.
+            if peer in malformed:
                 peer.db.close()
-                paths.delete_database(str(peer.folder / paths.DATABASE_FILE))
+                backups.set_aside_copy(peer.folder)
                 continue
             with _translate_errors(peer):
                 peer.db.execute("COMMIT")
@@ -158,7 +158,7 @@ def _open_copies(hosts: Sequence[StoredPeer], connections: ExitStack) -> dict[St
                     copies[copy] = step
             except DamagedHomeError:
                 db.close()
-                paths.delete_database(str(folder / paths.DATABASE_FILE))
+                backups.set_aside_copy(folder)
     return copies
 
 

@@ -13,6 +13,7 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
@@ -20,7 +21,7 @@ from peer.home.clock import SystemClock
 from peer.home.extension_points import list_hooks
 from peer.home.storage import open_home_in, paths, state_keys
 from peer.service.hooks import ServiceHooks
-from peer.service.migration.backups import WAY_BACK_FILE, locate_backup
+from peer.service.migration.backups import SET_ASIDE_FILE, WAY_BACK_FILE, locate_backup
 from peer.service.migration.upgrade import Upgrade, decode_upgrade
 
 REPORT_FILE = "upgrade.txt"  # In a machine's directory.
@@ -66,6 +67,8 @@ def _list_changes(folder: str, upgrade: Upgrade) -> Iterator[str]:
         for other in sorted(map(os.path.dirname, glob.glob(pattern)))
         if find_host_folder(other) == folder
     }
+    for path in sorted(Path(folder).glob(f"copies/*/{SET_ASIDE_FILE}")):
+        yield f"The copy of {path.parent.name} could not be converted, and is now {path}."
     urgent: defaultdict[str, list[str]] = defaultdict(list)
     others: defaultdict[str, list[str]] = defaultdict(list)
     for name, agent in agents.items():

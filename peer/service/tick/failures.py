@@ -24,7 +24,7 @@ from peer.home.agent_access import list_identity_folders
 from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
-from peer.home.storage.paths import read_identity
+from peer.home.storage.paths import list_outdated_peers, read_identity
 from soma_protocol.errors import HomeError, ShareError, SomaError
 
 

@@ -332,7 +332,9 @@ def test_decision_of_an_extension_stays_in_effect(machines: Machines) -> None:
 def test_malformed_copy_does_not_prevent_the_migration(machines: Machines) -> None:
     copy = machines.laptop.get_peer_dir("kay") / "copies/clerk"
     query(copy, "UPDATE turn SET causes = '[1]'")
-    assert migration.migrate_home(str(machines.laptop.home))
+    [report] = migration.migrate_home(str(machines.laptop.home))
+    assert "The copy of clerk could not be converted" in report
+    assert (copy / "unusable.db").exists()
     assert not (copy / "home.db").exists()
     assert query(copy / BACKUP_FOLDER, "SELECT 1 FROM call")
 

@@ -68,6 +68,7 @@ def write_network(machines: Machines) -> None:
         file.write(SETTINGS)
     (folder / "brain/skills/sort").mkdir(parents=True)
     (folder / "brain/skills/sort/SKILL.md").write_text("Sort.")
+    (folder / "brain/skills/gone").symlink_to("missing")
 
     server("tick")
     (server.base / "prices.txt").write_text("14 euros")

@@ -64,7 +64,7 @@ def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> 
 
 
 def _open_home_or_report(invocation: Invocation) -> str:
-    """Return the home. If its migration is refused, all work stops, so tell the user (NOTIFY-14)."""
+    """Return the home. A refused migration stops all work, so tell the user (NOTIFY-14)."""
     try:
         return invocation.home
     except SomaError as error:

@@ -42,8 +42,11 @@ def _convert_tables(peer: StoredPeer) -> None:
 def _add_files(peer: StoredPeer) -> None:
     """Add the files that replace a peer's own job, service, skills and record of variables."""
     if (skills := peer.folder / "brain" / "skills").is_dir():
-        shutil.copytree(skills, peer.folder / "skills", dirs_exist_ok=True)
-        peer.notes.append(f"Your skills are now read from {peer.folder / 'skills'}.")
+        if not os.path.lexists(target := peer.folder / "skills"):
+            shutil.rmtree(copy := target.with_suffix(".new"), ignore_errors=True)
+            shutil.copytree(skills, copy, symlinks=True)
+            os.replace(copy, target)
+        peer.notes.append(f"Your skills are now read from {target}.")
     has_service = (peer.folder / "service.json").exists()
     has_job = any(peer.name in job or peer.address in job for job in peer.system.list_jobs())
     if has_job or has_service or (peer.folder / "service-on-demand.json").exists():
