@@ -2,7 +2,8 @@
 
 Before a machine deletes or replaces the database of an agent or of its copy, the calls that may
 have taken effect go to `former-calls/NAME.json` in the machine's identity directory. That file is
-a list of objects, oldest first, and only its user deletes it.
+a list of objects, oldest first, and only its user deletes it. A damaged database is kept whole
+beside it.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 from contextlib import closing
+from pathlib import Path
 
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.home.storage import open_home_in
@@ -38,12 +40,16 @@ def archive_calls(host_folder: str, name: str, folder: str) -> None:
             calls = home[CallStore].list_changed_since(0)
             rows = [_describe(call) for call in reversed(calls) if call.send_count]
     except DamagedHomeError, ArithmeticError, TypeError, ValueError:  # A copy's rows are untrusted.
+        # SQLite's own tools can often recover the calls from such a file.
+        make_private_folder(os.path.join(host_folder, _FOLDER))
+        content = Path(folder, DATABASE_FILE).read_bytes()
+        write_private(os.path.join(host_folder, _FOLDER, f"{name}.damaged.db"), content)
         return
     if rows:
         by_id = {row["id"]: row for row in (*load_former_calls(host_folder, name), *rows)}
         make_private_folder(os.path.join(host_folder, _FOLDER))
-        content = json.dumps(list(by_id.values()), indent=1, default=str)
-        write_private(_locate(host_folder, name), content.encode())
+        text = json.dumps(list(by_id.values()), indent=1, default=str)
+        write_private(_locate(host_folder, name), text.encode())
 
 
 def load_former_calls(host_folder: str, name: str) -> list[Row]:

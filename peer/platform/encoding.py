@@ -86,6 +86,8 @@ def decode_bytes(data: bytes, charset: str = "", *, is_cut: bool = False) -> Dec
         if not declared.is_damaged:
             return declared
         candidates.append(declared)
+    if not (is_ambiguous or encoding) and (mixed := _decode_mixed_lines(data, is_cut)):
+        return mixed
     for candidate in candidates:  # A few stray bytes must not garble all other characters.
         non_ascii_count = len(candidate.text) - len(candidate.text.encode("ascii", "ignore"))
         if 2 * candidate.text.count("\ufffd") < non_ascii_count:
@@ -118,6 +120,23 @@ def _decode(data: bytes, encoding: str, is_cut: bool) -> DecodedText:
     except UnicodeError:
         text, is_damaged = data.decode(encoding, "replace"), True
     return DecodedText(text, encoding, is_damaged=is_damaged, is_binary="\0" in text)
+
+
+def _decode_mixed_lines(data: bytes, is_cut: bool) -> DecodedText | None:
+    """Decode a text to which a program has added lines in UTF-8, or return None for any other."""
+    lines = data.splitlines(keepends=True)
+    as_utf8 = [_decode(line, "utf-8", is_cut and line is lines[-1]) for line in lines]
+    others = [line for line, each in zip(lines, as_utf8, strict=True) if each.is_damaged]
+    if all(each.is_damaged or each.text.isascii() for each in as_utf8):
+        return None
+    rest = decode_bytes(b"".join(others), is_cut=is_cut)
+    if not rest.is_guess or rest.is_binary:
+        return None
+    texts = (
+        line.decode(rest.encoding, "replace") if each.is_damaged else each.text
+        for line, each in zip(lines, as_utf8, strict=True)
+    )
+    return rest._replace(text="".join(texts))
 
 
 def _find_declared_encoding(data: bytes, charset: str) -> str:

@@ -161,3 +161,9 @@ def _uses_locale_encoding(call: ast.Call) -> bool:
         case ast.Attribute(attr="read_text"), []:
             return True
     return getattr(options.get("text"), "value", None) is True
+
+
+def test_lines_that_a_shell_appends_in_utf8_leave_both_parts_whole() -> None:
+    old, new = "- November: 980,00 € (Müller, Öl)\r\n", "- Gebühr: 12,00 € für Jörg\n"
+    decoded = decode_bytes(old.encode("cp1252") + new.encode())
+    assert (decoded.text, decoded.is_guess) == (old + new, True)

@@ -81,7 +81,11 @@ def screen_agent_file(peer: LocalPeer, path: str) -> None:
 
 
 def screen_attachment(
-    peer: LocalPeer, source: AttachmentSource, *, is_public: bool
+    peer: LocalPeer,
+    source: AttachmentSource,
+    *,
+    is_public: bool,
+    detector_type: type[SecretDetector] = SecretDetector,
 ) -> AttachmentSource:
     """Return a source that raises `SecretError` if its first reading finds a secret.
 
@@ -90,7 +94,7 @@ def screen_attachment(
     if not is_public and not get_agent_name(peer.caller):
         return source  # Neither check applies to a file that a user sends privately.
     label = f"the attachment {source.name}"
-    detector = SecretDetector(peer, [source.directory])
+    detector = detector_type(peer, [source.directory])
     is_screened = False
 
     def read() -> Iterator[bytes]:

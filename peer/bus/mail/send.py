@@ -483,7 +483,12 @@ def _store_files(
     from peer.bus.mail.attachments import screen_attachment, store_attachments
 
     is_public = not encrypt and any(recipient.address != peer.address for recipient in recipients)
-    files = [screen_attachment(peer, file, is_public=is_public) for file in files]
+    is_for_owner = all(_is_for_owner(peer, recipient) for recipient in recipients)
+    detector_type = KnownSecretDetector if is_for_owner else SecretDetector
+    files = [
+        screen_attachment(peer, file, is_public=is_public, detector_type=detector_type)
+        for file in files
+    ]
     return store_attachments(peer, files)
 
 
@@ -567,7 +572,9 @@ def _compose_all(
 
 def _is_for_owner(peer: LocalPeer, recipient: Recipient) -> bool:
     """Return whether only the machines of an agent's owner can read its mail to a recipient."""
-    is_personal = is_agent_home(peer.home) and not (recipient.person or recipient.address == ALL)
+    # A session passes its mail on to its model's provider.
+    has_other_reader = recipient.person or recipient.session or recipient.address == ALL
+    is_personal = is_agent_home(peer.home) and not has_other_reader
     return is_personal and peer.is_encrypted and shares_inbox(peer, recipient.address)
 
 

@@ -36,7 +36,8 @@ def lock_peer(folder: str, release: str, locks: ExitStack) -> None:
                 raise HumanNeededError(
                     f"version {release} is still running {work} for "
                     f"{paths.read_identity(folder).name}, so the home cannot be upgraded yet",
-                    f"try again when that has ended, or end the process that holds {path}",
+                    "try again when that has ended, or stop it with that version's `peer "
+                    f"uninstall`, which keeps your data; its process holds {path}",
                 )
 
 

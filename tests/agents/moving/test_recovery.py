@@ -101,6 +101,9 @@ def test_link_with_a_token_reaches_the_owner_and_the_other_machine(
             with pytest.raises(SecretError):
                 turn.send(recipient, text)
         (shop.directory / "NOTES.md").write_text(link)
+        with pytest.raises(SecretError):
+            turn.send("kay/editor", link)
+        turn.send("kay", "The notes.", attachments=[shop.directory / "NOTES.md"])
         return link
 
     shop.ask("Where is the parcel?")
