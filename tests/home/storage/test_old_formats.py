@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.home.storage.paths import IDENTITY_FORMAT, START_AGAIN_REMEDY, OldHomeError
+from peer.home.storage.paths import START_AGAIN_REMEDY, OldHomeError
 from peer.interfaces.locator import Locator
 from peer.membership import repair
 from peer.membership.stewards.create_network import check_not_a_network
 from peer.membership.stewards.steward_keys import restore_steward
 from peer.trust.governance.verify_documents import verify_network_marker
-from soma_protocol.errors import HumanNeededError, WrongShareError
+from soma_protocol.errors import WrongShareError
 from soma_registry import layout
 from tests.support.network import make_network
 
@@ -77,15 +77,8 @@ def test_forged_old_marker_does_not_prevent_the_repair_of_a_remote() -> None:
     assert peer.share.read(layout.MARKER, layout.MARKER_BYTES_MAX) == marker
 
 
-@pytest.mark.parametrize("number", range(1, IDENTITY_FORMAT - 1))
-def test_home_before_the_last_release_is_refused_and_unchanged(tmp_path: Path, number: int) -> None:
-    """FORMAT-30."""
-    folder = write_old_identity(tmp_path / "peers")
-    identity = b'{"format":%d,"identity":%s}' % (number, OLD_FILES["identity.json"])
-    (folder / "identity.json").write_bytes(identity)
-    with pytest.raises(HumanNeededError) as raised:
+def test_refusal_of_an_old_home_names_the_commit_that_can_export_it(tmp_path: Path) -> None:
+    write_old_identity(tmp_path / "peers")
+    with pytest.raises(OldHomeError) as raised:
         _ = Locator(home=str(tmp_path), environment={}).home
-    assert "0.6.0" in raised.value.remedy
-    assert ("0.5.0" in raised.value.remedy) == (number == 1)
-    files = {file.name: file.read_bytes() for file in folder.iterdir()}
-    assert files == OLD_FILES | {"identity.json": identity}
+    assert "3cdb655e7" in raised.value.remedy

@@ -100,8 +100,8 @@ BUGS = (
         (
             Edit(
                 "peer.bus.health.liveness:evaluate_liveness",
-                "return classify_liveness(",
-                "return 'dead' if row.state == 'dead' else classify_liveness(",
+                "state = classify_liveness(",
+                "state = 'dead' if row.state == 'dead' else classify_liveness(",
             ),
         ),
     ),
