@@ -48,6 +48,9 @@ FULL_RUN_PATHS = (
     "tests/home/git_remote/test_commands.py",
     "tests/knowledge/gossip/test_halts.py",
     "tests/knowledge/gossip/test_hierarchy.py",
+    # The tests from 0.4 take a home through every step.
+    "tests/service/migration/test_from_0_5.py",
+    "tests/service/migration/test_from_0_6.py",
     "tests/simulation/test_cases.py",
     "tests/simulation/test_gossip_",
     "tests/simulation/test_regressions.py",

@@ -131,7 +131,7 @@ def check_remote_addresses(
 def refuse_bridges(
     peer: LocalPeer, items: Mapping[str, Sequence[Item]], parent_id: str | None
 ) -> None:
-    """Raise `UsageError` for a message to a bridge, which has a cluster's name but no reader.
+    """Raise `UsageError` for a message to a bridge that has a cluster's name, and so no reader.
 
     Only a message that a person has written as the bridge can be answered (LINK-200).
 
@@ -152,9 +152,11 @@ def refuse_bridges(
         roles = member.roles if member else ()
         if not (roles and all(role.startswith(LINK_ROLE_PREFIX) for role in roles)):
             continue
+        linked = roles[0].removeprefix(LINK_ROLE_PREFIX)
+        if not name.startswith(linked.partition(".")[0]):
+            continue  # A user has made an ordinary peer the bridge, and still reads its mail.
         parent = find_parent(peer, parent_id)
         if parent is None or parent.author != address or parent.auto:
-            linked = roles[0].removeprefix(LINK_ROLE_PREFIX)
             other = cluster if linked == peer.identity.cluster else linked
             raise UsageError(
                 f"{peer.short_name(address)} is the bridge between {cluster} and {linked}, and "

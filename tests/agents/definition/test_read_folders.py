@@ -95,6 +95,9 @@ def test_write_folder_is_stored_and_files_that_no_undo_restores_are_named(laptop
         "~/shop"
     ]
     (shop / "twin").hardlink_to(shop / "ledger")
+    assert laptop(*options).json["omissions"] == []
+    with (shop / "film").open("wb") as file:
+        file.truncate(1 << 32)
     assert len(laptop(*options).json["omissions"]) == 1
     (shop / "link").symlink_to(laptop.base / "user/private")
     for name, option in (("clerk", "--read"), ("other", "--read"), ("other", "--write")):
