@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from peer.bus.mail.hooks import MailHooks, get_routing
 from peer.bus.mail.sender import load_readable_head
-from peer.home.agent_facts import list_named_people
+from peer.home.agent_facts import is_agent_home, list_named_people
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -126,6 +126,14 @@ def check_remote_addresses(
 
     warnings = (describe_unknown_address(peer, address, refresh=refresh) for address in remote)
     return tuple(filter(None, warnings))
+
+
+def is_for_owner(peer: LocalPeer, recipient: Recipient) -> bool:
+    """Return whether only the machines of an agent's owner can read its mail to a recipient."""
+    # A session passes its mail on to its model's provider.
+    has_other_reader = recipient.person or recipient.session or recipient.address == ALL
+    is_personal = is_agent_home(peer.home) and not has_other_reader
+    return is_personal and peer.is_encrypted and shares_inbox(peer, recipient.address)
 
 
 def refuse_bridges(

@@ -42,13 +42,14 @@ from peer.bus.mail.recipients import (
     describe_unknown_sessions,
     find_parent,
     format_recipient,
+    is_for_owner,
     is_own_address,
     refuse_bridges,
     require_encryption,
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
-from peer.home.agent_facts import Guard, is_agent_home, is_unconfined_agent
+from peer.home.agent_facts import Guard, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
@@ -65,7 +66,6 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
 from peer.trust.governance.secret_screening import KnownSecretDetector, screen_bodies
-from peer.trust.members import shares_inbox
 from peer.trust.outlets import hash_private_data
 from peer.trust.policy import load_rights, show
 from soma_protocol import canonical, limits, wire
@@ -483,12 +483,9 @@ def _store_files(
     from peer.bus.mail.attachments import screen_attachment, store_attachments
 
     is_public = not encrypt and any(recipient.address != peer.address for recipient in recipients)
-    is_for_owner = all(_is_for_owner(peer, recipient) for recipient in recipients)
-    detector_type = KnownSecretDetector if is_for_owner else SecretDetector
-    files = [
-        screen_attachment(peer, file, is_public=is_public, detector_type=detector_type)
-        for file in files
-    ]
+    is_private = all(is_for_owner(peer, recipient) for recipient in recipients)
+    kind = KnownSecretDetector if is_private else SecretDetector
+    files = [screen_attachment(peer, f, is_public=is_public, detector_type=kind) for f in files]
     return store_attachments(peer, files)
 
 
@@ -564,18 +561,10 @@ def _compose_all(
             bodies,
             is_automatic=options.depth > 0,
             is_public=is_public,
-            detector=KnownSecretDetector(peer) if _is_for_owner(peer, recipient) else detector,
+            detector=KnownSecretDetector(peer) if is_for_owner(peer, recipient) else detector,
         )
         composed[recipient] = [compose_item(peer, body, addressed) for body in screened]
     return composed
-
-
-def _is_for_owner(peer: LocalPeer, recipient: Recipient) -> bool:
-    """Return whether only the machines of an agent's owner can read its mail to a recipient."""
-    # A session passes its mail on to its model's provider.
-    has_other_reader = recipient.person or recipient.session or recipient.address == ALL
-    is_personal = is_agent_home(peer.home) and not has_other_reader
-    return is_personal and peer.is_encrypted and shares_inbox(peer, recipient.address)
 
 
 def _send_composed(

@@ -41,7 +41,10 @@ def iter_strings(node: ast.AST, module: str) -> Iterator[str]:
 def iter_statements() -> Iterator[str]:
     for file in PACKAGE.rglob("*.py"):
         source = file.read_text(encoding="utf-8")
-        if "SELECT " in source and not {file.stem, file.parent.name} & OTHER_SCHEMAS:
+        if (
+            "SELECT " in source
+            and not {file.stem, *file.relative_to(PACKAGE).parts} & OTHER_SCHEMAS
+        ):
             module = ".".join(file.relative_to(PACKAGE.parent).with_suffix("").parts)
             yield from filter(STATEMENT.match, iter_strings(ast.parse(source), module))
 

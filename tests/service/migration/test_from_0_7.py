@@ -22,7 +22,9 @@ from tests.support.releases.network_0_7 import write_network
 from tests.support.releases.programs import settle
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix, pytest.mark.timeout(900)]
-SELECT_NOTICES = "SELECT id FROM item WHERE is_local AND auto AND instr(data, 'set it aside')"
+SELECT_NOTICES = (
+    "SELECT id FROM item WHERE is_local AND kind = 'note' AND instr(data, 'failed 3 times on')"
+)
 
 
 @pytest.fixture(scope="module")

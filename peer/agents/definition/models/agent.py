@@ -22,6 +22,7 @@ from peer.agents.definition.models.connection import SERVICES, ConnectionTable
 from peer.agents.definition.models.table import AgentTable, Distinct, People, Text
 from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.engines.settings import check_host_names
+from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.config.toml_format import format_toml
 from peer.home.config.toml_model import PathText, TomlModel, checked_by
 from peer.home.config.toml_source import FieldError, locate_field
@@ -152,7 +153,7 @@ class AgentFile(TomlModel):
         [],
         description="The [engine](../guides/engines.md) as `ENGINE` or `ENGINE:MODEL`, or a list "
         "whose later engines are fallbacks. The default is the best that is installed.",
-        examples=[["claude:sonnet", "codex"]],
+        examples=[list(PROGRAM_NAMES[:2])],
     )
     run: Annotated[str, checked_by(_check_command)] = Field(
         "",

@@ -9,6 +9,7 @@ from pydantic import ConfigDict, Field
 from peer.coding.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.coding.tasks.wire.tasks import TaskKind
 from peer.engines.wire import Level
+from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.config.toml_model import PathText, TomlModel, checked_by
 from peer.home.validation import validate_text, validate_topics
 from soma_protocol import limits
@@ -33,7 +34,9 @@ class _SharedKeys(TomlModel):
     on: str = Field(default="", description="The peer that runs the task.", examples=["server"])
     squad: str = Field(default="", description="The squad whose members may run it.")
     method: str = Field(default="", description="The skill or program that runs it.")
-    engine: str = Field(default="", description="The engine that runs it.", examples=["claude"])
+    engine: str = Field(
+        default="", description="The engine that runs it.", examples=[PROGRAM_NAMES[0]]
+    )
     model: str = Field(default="", description="That engine's model.")
     check: str = Field(
         default="",
