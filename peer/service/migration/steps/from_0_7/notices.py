@@ -1,4 +1,4 @@
-"""The step from 0.7 to 0.8."""
+"""Convert the record of the notices about stopped requests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _SELECT_REPORTED_CAUSES = """
 """
 
 
-def _record_notices(agent: StoredPeer) -> None:
+def record_notices(agent: StoredPeer) -> None:
     """Identify each notice about a stopped request by its subject, instead of by its words.
 
     A second notice would wake the asker again.
@@ -24,6 +24,3 @@ def _record_notices(agent: StoredPeer) -> None:
         subject = cause["subject"].rpartition("/")[0] if is_run else cause["subject"]
         digest = hash_action("notice", [subject, cause["state"]])
         agent.add_journal_entry(cause["turn_id"], "notice", digest, "")
-
-
-PHASES = (_record_notices,)

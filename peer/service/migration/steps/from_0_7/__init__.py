@@ -1,0 +1,7 @@
+"""The step from 0.7 to 0.8. Each module converts one kind of data."""
+
+from __future__ import annotations
+
+from peer.service.migration.steps.from_0_7.notices import record_notices
+
+PHASES = (record_notices,)
