@@ -140,18 +140,21 @@ class EngineAgent:
         """Write `file.sh`, which moves an invoice to hidden folders, and return a folder to grant.
 
         Its output in `filed.txt` names each folder that took the invoice, and then the invoice.
-        The invoice then goes to `~/Documents` in the sandbox's own HOME.
+        The invoice then goes to `~/Documents` in the sandbox's own HOME, and a receipt to `~/.old`.
         """
         home = Path(self.account.env["HOME"])
         (granted := home / "Accounts/2027").mkdir(parents=True)
         folders = [granted, granted.parent, home, self.directory.parent, "/tmp", "/var/tmp", "/"]
         folders += [self.account.home, "/srv", "/tmp/filing"]
         (self.directory / "invoice.txt").write_text("120 euros\n")
+        (self.directory / "receipt.txt").write_text("paid\n")
         (self.directory / "file.sh").write_text(
             f"for folder in {join_posix(list(map(str, folders)))} ~/Accounts; do\n"
             '  mkdir -p "$folder" && mv invoice.txt "$folder/" && echo "$folder"\n'
             "done > filed.txt; ls invoice.txt >> filed.txt\n"
             "mkdir ~/Documents && mv invoice.txt ~/Documents/\n"
+            "mkdir ~/.old ~/.cache; mv receipt.txt ~/.old/\n"
+            "touch ~/.history; cp -p file.sh ~/.cache\n"
         )
         return granted
 

@@ -14,16 +14,20 @@ from peer.bus.mail.mailbox import ALL, Mailbox
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.channels.notification import Notification, NotificationFile, quote_text
 from peer.home.local_peer import LocalPeer
+from peer.home.secrets import SecretDetector
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import format_count
 from peer.interfaces.conversation import is_cancellation_notice
 from peer.interfaces.views.questions import is_for_user
+from peer.platform.encoding import decode_bytes
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine
 from peer.trust.people import list_joined
 from peer.trust.policy import list_own_machines
 from soma_protocol import HOUR_MS
+from soma_protocol.errors import SecretError
+from soma_protocol.messages import Attachment
 
 _KINDS = ("note", "question", "answer", "alert")
 _MAX_SCANNED_ITEMS = 2_000
@@ -145,6 +149,18 @@ def _find_request(holder: LocalPeer, reply: StoredMessage) -> StoredMessage | No
     return request if request and request.author == reply.audience else None
 
 
+def _read_file(holder: LocalPeer, file: Attachment) -> bytes:
+    """Return an attachment for a chat service, or raise `SecretError` (SECRET-4).
+
+    Mail to the owner is checked only for known secrets, and a file cannot be masked like a text.
+    """
+    content = join_attachments(holder, [file])
+    decoded = decode_bytes(content)
+    if not decoded.is_binary and (secret := SecretDetector(holder).find(decoded.text)):
+        raise SecretError(f"it seems to contain {secret}")
+    return content
+
+
 def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessage) -> Notification:
     """Describe a readable message in the database of this machine or of one of its agents."""
     message = Mailbox(holder.home, holder.identity).to_message(stored)
@@ -172,7 +188,7 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
         agent=agent,
         message_id=stored.id,
         files=tuple(
-            NotificationFile(row["name"], row["size"], partial(join_attachments, holder, [file]))
+            NotificationFile(row["name"], row["size"], partial(_read_file, holder, file))
             for row, file in zip(message.attachments, head.attachments, strict=True)
         ),
         recipient="" if stored.audience == ALL else message.to,

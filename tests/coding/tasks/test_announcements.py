@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer.coding.tasks.dispatch import announcements
 from peer.coding.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission import commands
@@ -56,6 +57,14 @@ def test_task_is_announced_until_it_ends_and_leaves_no_item(network: Network) ->
     run_ready_tasks(core)
     network.run_rounds(2)
     assert list_states(network) == []
+
+
+def test_no_title_is_announced_while_a_guest_could_read_it() -> None:
+    """ANN-1."""
+    network = make_squad_network("core", "librarian")
+    submit.add_task(network.peers["core"], MIGRATION)
+    network.run_rounds(2)
+    assert b"billing" not in read_heartbeat(network)
 
 
 def test_cancelled_task_is_withdrawn(network: Network) -> None:
@@ -118,7 +127,8 @@ def test_charter_that_restricts_announcements_also_covers_tasks(network: Network
     assert b"billing" not in read_heartbeat(network)
 
 
-def test_announcements_of_untrusted_peers_are_ignored(network: Network) -> None:
+def test_announcements_of_untrusted_peers_are_ignored(network: Network, monkeypatch) -> None:
+    monkeypatch.setattr(announcements, "_may_announce", lambda peer: True)  # A modified program.
     """ANN-1."""
     network.roles["core"] = ("squad/other",)
     network.sign_roster(network.members())

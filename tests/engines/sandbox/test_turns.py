@@ -232,7 +232,13 @@ def test_move_to_a_hidden_folder_fails_and_keeps_the_file(clerk: EngineAgent) ->
         clerk.add("--engine", "mine", "--read", str(granted))
         assert clerk.ask()["outcome"] == "done", clerk.read_logs()
     assert clerk.snapshot()["filed.txt"] == "invoice.txt\n"
-    assert clerk.snapshot()["home-of-turn-1/Documents/invoice.txt"] == "120 euros\n"
+    rescued = {name: text for name, text in clerk.snapshot().items() if "home-of-turn-1/" in name}
+    assert rescued == {
+        "home-of-turn-1/Documents": "directory",
+        "home-of-turn-1/.old": "directory",
+        "home-of-turn-1/Documents/invoice.txt": "120 euros\n",
+        "home-of-turn-1/.old/receipt.txt": "paid\n",
+    }
 
 
 def test_notes_from_the_briefing_are_not_written_over_a_line_that_the_owner_adds(

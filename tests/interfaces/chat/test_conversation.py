@@ -116,6 +116,15 @@ def test_files_and_long_texts_pass_both_ways(make_chat) -> None:
     assert "film.mp4" in refusal.text
 
 
+def test_file_that_resembles_a_secret_stays_off_the_chat_service(make_chat, tmp_path: Path) -> None:
+    """SECRET-4. The owner's own machines may have it."""
+    (notes := tmp_path / "notes.txt").write_text("ghp_" + "k3x9q2m7w4z8" * 3)
+    chat = make_chat(books=lambda turn: turn.reply(turn.messages[0], "Here.", attachments=[notes]))
+    replies = chat("Send the notes.")
+    assert not any(reply.files for reply in replies)
+    assert "notes.txt was not sent" in replies[-1].text
+
+
 def test_forwarded_text_is_a_file_and_neither_a_command_nor_an_answer(make_chat) -> None:
     """PHONE-3, FORMAT-248."""
     contents: list[str] = []

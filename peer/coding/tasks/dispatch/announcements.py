@@ -5,8 +5,8 @@ enters an inbox or the knowledge graph, and is not forwarded over a link. The su
 task from its submission, and so does the worker that runs it, because the submitter may be asleep.
 `peer.coding.tasks.dispatch.team_work` is the readers' side.
 
-Every member, including a guest, can read a heartbeat, so only a task's first line and labels
-are disclosed (ANN-1).
+Every member can read a heartbeat, so only a task's first line and labels are disclosed, and only
+while the cluster has no guest (ANN-1).
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ from peer.coding.tasks.wire.heartbeat import AnnouncedTask
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import Party, build_classifier
 from soma_protocol import limits
-from soma_protocol.relay import cluster_of
+from soma_protocol.relay import cluster_of, linked_clusters
 
 
 def digest_repository(identifier: str | None) -> str | None:
@@ -60,11 +61,22 @@ def _is_announceable(peer: LocalPeer, task: Task) -> bool:
     return task.is_own or cluster_of(task.submitter) == peer.identity.cluster
 
 
+def _may_announce(peer: LocalPeer) -> bool:
+    authorization, classifier = get_authorization(peer), build_classifier(peer)
+    members = filter(None, map(authorization.find_member, authorization.other_members))
+    has_guest = any(
+        classifier.get_relation(member.name) is Party.GUEST
+        for member in members
+        if not linked_clusters(member.roles)  # A bridge forwards no heartbeat.
+    )
+    return authorization.may_act and not has_guest and is_announcing(peer)
+
+
 def record_announcements(peer: LocalPeer) -> None:
     """Select the tasks for the next heartbeat: running ones first, then queued."""
     recent = peer.home[TaskStore].list_announceable()
     selected = [task for task in recent if _is_announceable(peer, task)]
-    if selected and not (get_authorization(peer).may_act and is_announcing(peer)):
+    if selected and not _may_announce(peer):
         selected = []
     detector = open_detector(peer, *selected[: limits.announced_tasks_max])
     announcements = [
