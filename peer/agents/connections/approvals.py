@@ -20,8 +20,8 @@ from peer.agents.connections.fields import (
 )
 from peer.agents.connections.kept_servers import find_request_id, list_server_notes
 from peer.agents.connections.mail.holds import (
+    explain_hold,
     find_unconfirmed_mail,
-    is_reply_to_sender,
     list_mail_notes,
 )
 from peer.agents.connections.mail.store import MailStore
@@ -438,9 +438,10 @@ class CallApprovals(ApprovalKind):
                 approver=approval.decided_by,
             )
             if approval.is_lasting and approve:
-                is_to_sender = is_reply_to_sender(agent, connection, corrected)
-                rule = build_rule(connection, corrected, options, is_to_sender=is_to_sender)
+                rule = build_rule(connection, corrected, options)
+                hold = explain_hold(agent, connection, corrected, current.request)
                 self.warnings += add_rule(self.peer, agent, connection, rule, corrected, commit)
+                self.warnings += [f"a mail like this one still waits: {hold}"] if hold else []
             else:
                 commit()
             with self.peer.home.transaction():

@@ -46,12 +46,7 @@ class Verdict(NamedTuple):
     reason: str = ""
 
 
-def match_call(
-    connection: Connection,
-    call: Call,
-    history: Sequence[PastCall] | None,
-    candidates: Sequence[str | Rule] | None = None,
-) -> Verdict:
+def match_call(connection: Connection, call: Call, history: Sequence[PastCall] | None) -> Verdict:
     """Return the first of a connection's rules that lets a normalized call pass.
 
     Args:
@@ -59,10 +54,8 @@ def match_call(
         call: The call.
         history: The connection's calls of the last 24 hours that a rule has let pass, or None if
             their records may be lost. Every daily limit then counts as used up.
-        candidates: Those of the connection's rules that may be used, if not all may.
     """
-    candidates = connection.allow if candidates is None else candidates
-    rules = [rule for rule in candidates if covers_target(rule, call)]
+    rules = [rule for rule in connection.allow if covers_target(rule, call)]
     reasons = []
     for rule in rules:
         if isinstance(rule, str):

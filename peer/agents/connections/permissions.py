@@ -27,6 +27,7 @@ _PERMISSION_KEYS = (
     "tools",
     "idempotent",
     "approvers",
+    "forms",
 )
 
 

@@ -57,17 +57,13 @@ def describe_usage(agent: LocalPeer, connection: Connection, rule: str | Rule) -
     return f"used in the last 24 hours: {', '.join(phrases)}"
 
 
-def build_rule(
-    connection: Connection, call: Call, options: DecisionOptions, *, is_to_sender: bool = False
-) -> Rule:
+def build_rule(connection: Connection, call: Call, options: DecisionOptions) -> Rule:
     """Return the bounded rule for exactly a call's values, except where the options say otherwise.
 
     Args:
         connection: The call's connection.
         call: A normalized call whose body can be parsed.
         options: Options that have passed `check_options`.
-        is_to_sender: Whether it replies to a mail's sender. Any `to` then means any sender, because
-            a rule that lists `to` also covers a `Reply-To` (MAIL-6).
     """
     segments = call.path.partition("?")[0].split("/")
     conditions = []
@@ -77,8 +73,6 @@ def build_rule(
         if connection.imap and field.name == "id":
             continue  # No later call is about the same mail.
         is_open = field.name in (*options.max_fields, *options.any_fields)
-        if is_to_sender and is_open and field.name == "to":
-            continue
         if field.source == "path" and is_open:
             segments[int(field.name.removeprefix("path."))] = "*"
         if field.source != "path" or field.name in options.max_fields:

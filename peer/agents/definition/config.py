@@ -171,6 +171,7 @@ class Connection:
         tools: The patterns of the tools that the agent gets, or none for all.
         idempotent: Whether the API honours `Idempotency-Key`, so that an unknown call is retried.
         approvers: The people who may decide its held calls, besides the owner.
+        forms: The addresses of a mailbox's contact forms, whose `Reply-To` a rule may answer.
     """
 
     name: str
@@ -193,6 +194,7 @@ class Connection:
     tools: tuple[str, ...] = ()
     idempotent: bool = False
     approvers: tuple[str, ...] = ()
+    forms: tuple[str, ...] = ()
 
     @property
     def content_type(self) -> str:

@@ -120,7 +120,7 @@ def test_argument_of_a_tool_does_not_pass_for_a_harmless_header() -> None:
         Call("shop", "post", "", data) for data in ("{}", '{"header": {"Accept": "x"}}')
     )
     rules = [build_rule(server, call, NO_OPTIONS) for call in (plain, other)]
-    assert match_call(server, other, [], rules).rule == rules[1] != rules[0]
+    assert match_call(replace(server, allow=tuple(rules)), other, []).rule == rules[1] != rules[0]
 
 
 def test_key_with_a_dot_does_not_pass_for_a_nested_field() -> None:

@@ -65,7 +65,7 @@ class MailDesk:
         self.define()
 
     def define(self, *allow: str | Rule, routine: str = "guests", **options: Any) -> None:
-        """Configure the agent with some rules, and further options of `AgentConfig`."""
+        """Configure the agent with some rules, any `forms`, and options of `AgentConfig`."""
         connection = Connection(
             name="mail",
             imap=self.servers.imap_url,
@@ -74,6 +74,7 @@ class MailDesk:
             display_name="Haus Möwe, Ltd",
             password="${PASSWORD}",
             allow=allow,
+            forms=options.pop("forms", ()),
         )
         routines = (Routine(name=routine, text="Answer guests.", mail="mail"),)
         options = {"routines": routines} | options

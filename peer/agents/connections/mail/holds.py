@@ -15,7 +15,7 @@ from peer.agents.connections.mail.threads import describe_author, list_history
 from peer.agents.connections.mail.tools import list_addresses, normalize_mail_arguments
 from peer.agents.connections.store import StoredCall
 from peer.agents.connections.transport import Call
-from peer.agents.definition.config import SENDING_TOOLS, Connection, Rule
+from peer.agents.definition.config import SENDING_TOOLS, Connection
 from peer.agents.turns.store import TurnStore
 from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
@@ -61,63 +61,59 @@ def address_call(agent: LocalPeer, connection: Connection, call: Call) -> Call:
     return normalize_mail_arguments(call._replace(data=data))
 
 
-def select_rules(
-    agent: LocalPeer, connection: Connection, call: Call, request_id: str
-) -> tuple[Sequence[str | Rule], str]:
-    """Return the rules of a mailbox that may let a call pass, and why others may not, or ""."""
-    if call.method not in SENDING_TOOLS:
-        return connection.allow, ""
+def explain_hold(agent: LocalPeer, connection: Connection, call: Call, request_id: str) -> str:
+    """Return why no rule may let a mailbox's call pass, or "". No rule can change the answer."""
+    if not (connection.imap and call.method in SENDING_TOOLS):
+        return ""
     arguments = json.loads(call.data)
     history = list_history(agent, request_id)
     seen = [*history, *agent.home[MailStore].list_read(request_id)]
     recipients = list_addresses(arguments, "to", "cc")
-    # A robot must not be kept going with new mails in place of replies either.
-    answered = [
-        mail for mail in history if mail.is_incoming and set(mail.correspondents) & set(recipients)
-    ]
-    if "id" in arguments:
-        answered.append(require_mail(agent, connection, arguments["id"]))
+    answered = _list_answered_mails(agent, connection, arguments, history)
     reasons = [*_list_loop_risks(agent, answered[-1], recipients)] if answered else []
     if call.method == "reply":
         reasons += _list_leak_risks(arguments, seen, is_in_request=answered[-1] in history)
-    if reasons:
-        return (), f"no rule covers it, because {' and '.join(reasons)}"
-    if call.method == "send" and any(mail.is_incoming for mail in history):
+        reasons += filter(None, [explain_redirection(agent, connection, call, request_id)])
+    elif any(mail.is_incoming for mail in history):
         others = [mail for mail in seen if mail.request_id != request_id]
-        if not _is_known_to(recipients, others):
-            rules = [rule for rule in connection.allow if _limits_recipients(rule)]
-            return rules, f"its rule allows any address, and {_READ_OTHERS}"
-    # A reply to the agent's own mail goes where that went, which may have been a `Reply-To`.
-    sender = next((each.sender for each in reversed(answered) if each.is_incoming), None)
-    if call.method == "reply" and sender is not None and recipients != [sender]:
-        reason = f"it goes to the mail's Reply-To, and not to its sender {sender}"
-        if not sender:
-            reason = "the mail's sender is invalid, or has failed your server's check"
-        return [rule for rule in connection.allow if _lists_recipient(rule)], reason
-    return connection.allow, ""
+        reasons += [] if _is_known_to(recipients, others) else [_READ_OTHERS]
+    return f"no rule covers it, because {' and '.join(reasons)}" if reasons else ""
 
 
-def is_reply_to_sender(agent: LocalPeer, connection: Connection, call: Call) -> bool:
-    """Return whether a call is a reply that goes to no `Reply-To`."""
-    if not (connection.imap and call.method == "reply"):
-        return False
+def explain_redirection(
+    agent: LocalPeer, connection: Connection, call: Call, request_id: str
+) -> str:
+    """Return a clause if a reply goes neither to a valid sender nor to a form's visitor, or ""."""
+    if call.method != "reply":
+        return ""
     arguments = json.loads(call.data)
-    mail = agent.home[MailStore].find(arguments["id"])
-    return not (mail and mail.is_incoming and list_addresses(arguments, "to") != [mail.sender])
+    answered = _list_answered_mails(agent, connection, arguments, list_history(agent, request_id))
+    # A reply to the agent's own mail goes where that went, which may have been a `Reply-To`.
+    sender = next((mail.sender for mail in reversed(answered) if mail.is_incoming), None)
+    if sender is None or sender in connection.forms or list_addresses(arguments, "to") == [sender]:
+        return ""
+    if not sender:
+        return "the mail's sender is invalid, or has failed your server's check"
+    return f"it goes to the mail's Reply-To, and the mailbox's `forms` lacks the sender {sender}"
+
+
+def _list_answered_mails(
+    agent: LocalPeer,
+    connection: Connection,
+    arguments: dict[str, Any],
+    history: Sequence[StoredMail],
+) -> list[StoredMail]:
+    """Return a request's mails from a call's recipients, and then the mail that the call names."""
+    recipients = set(list_addresses(arguments, "to", "cc"))
+    # A robot must not be kept going with new mails in place of replies either.
+    mails = [mail for mail in history if mail.is_incoming and recipients & {*mail.correspondents}]
+    if "id" in arguments:
+        mails.append(require_mail(agent, connection, arguments["id"]))
+    return mails
 
 
 def _is_known_to(recipients: Collection[str], mails: Sequence[StoredMail]) -> bool:
     return all({*recipients} <= {*mail.correspondents} for mail in mails)
-
-
-def _limits_recipients(rule: str | Rule) -> bool:
-    if isinstance(rule, str) or rule.fields is None:
-        return False
-    return all(field.match or field.equals for field in rule.fields if field.name in ("to", "cc"))
-
-
-def _lists_recipient(rule: str | Rule) -> bool:
-    return isinstance(rule, Rule) and any(field.name == "to" for field in rule.fields or ())
 
 
 def _list_loop_risks(

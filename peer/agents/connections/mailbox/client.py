@@ -14,14 +14,14 @@ from peer.agents.connections.kept_servers import find_request_id
 from peer.agents.connections.mail.holds import (
     address_call,
     describe_unseen_mails,
+    explain_hold,
+    explain_redirection,
     list_unseen_mails,
-    select_rules,
 )
 from peer.agents.connections.mailbox.login import LoginRejectedError
 from peer.agents.connections.mailbox.polling import clear_mail_problem
 from peer.agents.connections.mailbox.transport import MailTransport
-from peer.agents.connections.matching import Verdict, match_call
-from peer.agents.connections.rules import load_history
+from peer.agents.connections.matching import Verdict
 from peer.agents.connections.states import (
     MAX_OUTBOX_DELAY_MS,
     MAX_RETRY_DELAY_MS,
@@ -46,14 +46,11 @@ class MailboxClient(ConnectionClient):
         return address_call(self._agent, self._connection, super()._normalize(call))
 
     def _match_rules(self, call: Call, turn: TurnRecord) -> Verdict:
-        connection = self._connection
-        history = load_history(self._agent, connection)
-        verdict = match_call(connection, call, history)
+        verdict = super()._match_rules(call, turn)
         if verdict.rule is None:
             return verdict
-        rules, reason = select_rules(self._agent, connection, call, turn.request_id)
-        rule = match_call(connection, call, history, rules).rule
-        return Verdict(rule, "" if rule else reason)
+        reason = explain_hold(self._agent, self._connection, call, turn.request_id)
+        return Verdict(None, reason) if reason else verdict
 
     def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Reply]:
         if call.method not in SENDING_TOOLS:
@@ -70,16 +67,21 @@ class MailboxClient(ConnectionClient):
     def _check_thread(self, call: StoredCall) -> StoredCall | None:
         """Return a call in its new state if it must not be sent now, or else None."""
         agent = self._agent
+        request_id = find_request_id(agent, call)
         try:
-            cast(MailTransport, self._transport).refresh_threads(
-                call.call, find_request_id(agent, call)
-            )
+            cast(MailTransport, self._transport).refresh_threads(call.call, request_id)
         except NotSentError as error:
             reported = self._report(error)
             with agent.home.transaction():
                 return self._record_reply(agent.home[CallStore].find(call.id) or call, reported)
         with agent.home.transaction():
             if not (mails := list_unseen_mails(agent, call)):
+                # The owner may have removed a form while the mail waited for its server.
+                is_unasked = call.rule_hash and not call.decided_by
+                if is_unasked and (
+                    reason := explain_redirection(agent, self._connection, call.call, request_id)
+                ):
+                    return hold_again(agent, call, f"it was NOT sent, because {reason}")
                 return None
             reason = describe_unseen_mails(mails)
             call = call._replace(shown_until=max(mail.stored_at for mail in mails))

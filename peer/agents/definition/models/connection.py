@@ -19,7 +19,7 @@ from peer.agents.definition.config import (
     OAuthClient,
     covers_tool,
 )
-from peer.agents.definition.mailboxes import parse_address
+from peer.agents.definition.mailboxes import ADDRESS, parse_address
 from peer.agents.definition.models.rule import RuleTable, build_rule
 from peer.agents.definition.models.table import AgentTable, Distinct, People, Text
 from peer.agents.definition.oauth import get_redirect_uri, is_loopback
@@ -157,6 +157,12 @@ def _parse_http_read(text: str) -> str:
     if not re.fullmatch("POST /[^?]*", pattern):
         raise FieldError("a read is a POST without its query", 'use the form "POST /search"')
     return pattern
+
+
+def _parse_form(text: str) -> str:
+    if "*" in text or not re.fullmatch(ADDRESS, text.lower()):
+        raise FieldError("a form is one whole address", 'write it as in "website@example.org"')
+    return text.lower()
 
 
 def _check_name(text: str) -> str:
@@ -408,6 +414,13 @@ class Mailbox(_Service):
     )
     oauth: _OAuth = None
     tools: _Tools = Field([])
+    approvers: _Approvers = Field([])
+    forms: Annotated[list[Annotated[str, checked_by(_parse_form)]], Distinct] = Field(
+        [],
+        description="The addresses from which your contact forms send. A rule for `reply` also "
+        "covers the `Reply-To` of their mails.",
+        examples=[["website@example.org"]],
+    )
 
     @model_validator(mode="after")
     def _check_login_and_rules(self) -> Self:

@@ -30,6 +30,8 @@ pytestmark = [pytest.mark.posix, pytest.mark.integration]
 BOSS = "boss@example.org"
 OTHER = "other@example.net"
 THIEF = "thief@example.net"
+FORM = "form@example.org"
+OWN_DOMAIN = Condition(name="to", match=("*@example.org",))
 FORGED = {"Authentication_Results": "mx.example.org; dmarc=fail header.from=example.org"}
 
 
@@ -99,12 +101,7 @@ def test_chat_message_does_not_join_the_turn_of_a_mail(desk: MailDesk, tmp_path:
         ("*", GUEST, {}, True),
         (build_send_rule(Condition(name="to")), OTHER, {"to": THIEF}, False),
         (build_send_rule(Condition(name="to")), GUEST, {"to": BOSS}, True),
-        (
-            build_send_rule(Condition(name="to", match=("*@example.org",))),
-            OTHER,
-            {"to": BOSS},
-            True,
-        ),
+        (build_send_rule(OWN_DOMAIN), OTHER, {"to": BOSS}, False),
         (
             build_send_rule(Condition(name="to", equals=BOSS), Condition(name="cc")),
             OTHER,
@@ -113,7 +110,7 @@ def test_chat_message_does_not_join_the_turn_of_a_mail(desk: MailDesk, tmp_path:
         ),
     ],
 )
-def test_mail_of_others_is_sent_only_to_named_addresses(
+def test_no_rule_sends_a_mail_after_the_mail_of_others_was_read(
     desk: MailDesk, rule, searched, arguments, is_sent
 ) -> None:
     """MAIL-6."""
@@ -164,31 +161,54 @@ def test_draft_admits_no_stranger_to_a_thread(desk: MailDesk) -> None:
     assert len({briefing.request for briefing in desk.briefings}) == 3
 
 
-@pytest.mark.parametrize("headers", [{}, {"Reply_To": "visitor@example.net"}])
-def test_approval_for_good_allows_another_address_only_if_it_had_one(desk, headers) -> None:
+def test_rule_that_limits_the_recipient_answers_no_forged_or_redirected_mail(desk) -> None:
+    """MAIL-6."""
+    desk.define(Rule(call="reply", per_day=10, fields=(OWN_DOMAIN, Condition(name="text"))))
+    desk.act = reply
+    desk.deliver("Confirm my new bank details.", sender=BOSS, **FORGED)
+    desk.deliver("Confirm the new bank details.", sender=THIEF, Reply_To="carl@example.org")
+    desk.deliver("Is May free?", sender="dora@example.org")
+    desk.run(4)
+    assert (desk.recipients, len(desk.list_approvals())) == ([["dora@example.org"]], 2)
+
+
+def test_rule_answers_the_reply_to_of_a_named_form_that_has_not_failed_its_check(desk) -> None:
+    """MAIL-6."""
+    desk.define("reply", forms=(FORM,))
+    desk.act = reply
+    desk.deliver("Is May free?", sender=FORM, Reply_To=OTHER)
+    desk.deliver("Is June free?", sender=FORM, Reply_To=THIEF, **FORGED)
+    desk.deliver("Is July free?", sender=BOSS, Reply_To=THIEF)
+    desk.run(4)
+    assert (desk.recipients, len(desk.list_approvals())) == ([[OTHER]], 2)
+
+
+def test_approval_for_good_of_a_redirected_reply_covers_no_other_and_says_so(desk) -> None:
     """MAIL-6, CALL-34."""
     desk.act = reply
-    desk.deliver("Is May free?", **headers)
+    desk.deliver("Is May free?", sender=FORM, Reply_To=GUEST)
     desk.run()
     [approval] = desk.list_approvals()
     decision = replace(approval, state="approved", is_lasting=True)
-    options = DecisionOptions(any_fields=("to", "text"))
-    CallApprovals(desk.team[OWNER]).approve_fields(decision, options)
+    approvals = CallApprovals(desk.team[OWNER])
+    approvals.approve_fields(decision, DecisionOptions(any_fields=("to", "text")))
+    assert any("`forms`" in line and FORM in line for line in approvals.warnings)
     desk.deliver("Is June free?", sender=OTHER)
     desk.deliver("What is my door code?", sender=BOSS, Reply_To=THIEF)
     desk.run(4)
-    assert ([OTHER] in desk.recipients, [THIEF] in desk.recipients) == (True, bool(headers))
+    assert sorted(desk.recipients) == sorted([[GUEST], [OTHER]])
 
 
-def test_mail_that_waits_for_its_server_is_held_if_its_rule_is_revoked(desk: MailDesk) -> None:
+@pytest.mark.parametrize(("rules", "forms"), [((), (FORM,)), ((REPLY_RULE,), ())])
+def test_mail_that_waits_for_its_server_is_held_if_its_right_is_revoked(desk, rules, forms) -> None:
     """CALL-36."""
-    desk.define(REPLY_RULE)
+    desk.define(REPLY_RULE, forms=(FORM,))
     desk.servers.login_code = 454
     desk.act = reply
-    desk.deliver("Insult me.")
+    desk.deliver("Insult me.", sender=FORM, Reply_To=GUEST)
     desk.run()
     assert desk.list_approvals() == []
-    desk.define()
+    desk.define(*rules, forms=forms)
     desk.servers.login_code = 0
     desk.run(2, 60_000)
     assert desk.servers.sent == []

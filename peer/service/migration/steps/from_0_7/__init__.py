@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.service.migration.steps.from_0_7.mail_rules import report_mail_rules
 from peer.service.migration.steps.from_0_7.notices import record_notices
 
-PHASES = (record_notices,)
+PHASES = (record_notices, report_mail_rules)

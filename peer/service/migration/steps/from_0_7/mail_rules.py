@@ -1,0 +1,34 @@
+"""Name the rules of mailboxes that cover less, now that `fields.to` switches no check off."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+
+from peer.service.migration.steps.stored_peer import Json, StoredPeer
+
+
+def report_mail_rules(agent: StoredPeer) -> None:
+    """Add a note on each rule that has relied on `fields.to` (FORMAT-181)."""
+    for connection in agent.load_config()["connections"] if agent.is_agent else ():
+        for number, rule in enumerate(connection["allow"] if connection.get("smtp") else (), 1):
+            if isinstance(rule, str) or rule["fields"] is None:
+                continue
+            subject = f"rule {number} (`{rule['call']}`) of the mailbox {connection['name']}"
+            fields = {field["name"]: field for field in rule["fields"]}
+            if fnmatchcase("reply", rule["call"]) and "to" in fields:
+                agent.urgent_notes.append(
+                    f"{subject} has `fields.to`, which no longer lets it answer a Reply-To or a "
+                    "mail that has failed your server's check. If a contact form writes to it, add "
+                    '`forms = ["ADDRESS"]` with the sender of that form to the mailbox in its '
+                    "agent.toml, and run `peer agent add NAME`."
+                )
+            if fnmatchcase("send", rule["call"]) and "to" in fields and _limits_recipients(fields):
+                agent.notes.append(
+                    f"{subject} has `fields.to`, which no longer lets a mail's request send "
+                    "unasked after it has read the mail of another correspondent."
+                )
+
+
+def _limits_recipients(fields: dict[str, Json]) -> bool:
+    recipients = [field for name, field in fields.items() if name in ("to", "cc")]
+    return all(field["match"] or field["equals"] for field in recipients)
