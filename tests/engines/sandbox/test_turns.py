@@ -260,3 +260,22 @@ def test_notes_from_the_briefing_are_not_written_over_a_line_that_the_owner_adds
         clerk.ask()
     assert "has changed" in json.dumps(requests[-1])
     assert "HOTEL" not in notes.read_text()
+
+
+def test_agent_with_private_data_searches_the_web_only_if_it_may_read_it(
+    clerk: EngineAgent,
+) -> None:
+    """CONFINE-9."""
+    script = """#!/bin/sh
+    case "$*" in *--version*) echo 2.1.200; exit ;; auth*) echo '{"loggedIn":true}'; exit ;; esac
+    case "$*" in *WebSearch*) word=may ;; *) word=cannot ;; esac
+    echo "{\\"type\\":\\"result\\",\\"result\\":\\"$word\\"}"
+    """
+    program = install_program(clerk.account, "claude", script)
+    clerk.account.env["PATH"] = f"{program.parent}:{clerk.account.env['PATH']}"
+    (folder := clerk.account.base / "accounts").mkdir()
+    answers = []
+    for options in (("--engine", "claude"), ("--read", str(folder)), ("--web",)):
+        clerk.add(*options)
+        answers.append(clerk.ask()["summary"])
+    assert answers == ["may", "cannot", "may"]

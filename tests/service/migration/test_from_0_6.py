@@ -135,6 +135,7 @@ def test_no_right_grows_and_the_report_names_only_affected_agents(machines: Mach
     for word, names in {
         "--package": "reader, scout, vault",
         "leak": "scout",
+        "searches the web": "reader, vault",
         "`announce`": "clerk",
         "`accept_from = ": "reader, scout",
         "/notes?draft=1": "clerk",

@@ -27,6 +27,7 @@ from peer.engines.selection.ranking import is_model_name
 from peer.engines.settings import WORK
 from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.engines.unparsed_calls import find_unparsed_call
+from peer.home.agent_facts import Guard
 from peer.home.caller import TURN_VARIABLE
 from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
@@ -36,6 +37,7 @@ from peer.home.text import one_line
 from peer.home.version import python_command
 from peer.platform.deletion import delete_tree
 from peer.platform.process_trees import discard_spare, tie_process_tree
+from peer.trust.policy import select_rights
 from soma_protocol.records import record, replace
 
 # The tools of a turn are operations, which lie in a higher layer.
@@ -68,6 +70,20 @@ class TurnPrompt:
     instructions: str
     request: str
     notes: tuple[tuple[str, str], ...] = ()
+
+
+def _select_tools(turn: RunningTurn) -> list[str]:
+    """Return the owner's tools that a turn gets (CONFINE-9).
+
+    A program fetches pages and searches from outside the sandbox, past the list of hosts.
+    """
+    config = turn.config
+    has_private_data = bool(select_rights(config.list_rights(), Guard.PRIVATE_DATA))
+    may_search = config.reads_web or not (config.has_sandbox and has_private_data)
+    tools = [] if turn.is_restricted else turn.host.settings[WORK].tools.split()
+    return [
+        tool for tool in tools if "WebFetch" not in tool and (may_search or "WebSearch" not in tool)
+    ]
 
 
 class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
@@ -206,9 +222,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             sandbox.environment if sandbox else build_unconfined_environment(host, is_trusted=False)
         )
         environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
-        # A program fetches pages from outside the sandbox, past the list of hosts.
-        tools = [tool for tool in host.settings[WORK].tools.split() if "WebFetch" not in tool]
-        tools = [] if turn.is_restricted else tools
+        tools = _select_tools(turn)
         return EngineRequest(
             prompt=prompt,
             instructions=self._prompt.instructions if self.engine.has_system_prompt() else "",
