@@ -42,6 +42,9 @@ class TurnJournal[PeerT](Protocol):
     def get_depth(self, peer: PeerT) -> int | None:
         """Return the latest turn's position in its chain, or None before the first turn."""
 
+    def get_origin(self, peer: PeerT) -> tuple[str, bool]:
+        """Return `ItemHead.origin`, or "", and `is_confined` for the latest turn's messages."""
+
     def begin_send(
         self,
         peer: PeerT,

@@ -759,6 +759,9 @@ class ItemHead:
             not in the body, so that the body's author cannot write them.
         from_person: The invited person for whom its author, a bot's machine, has signed it.
         to_person: The invited person for whom it is meant, instead of its recipient's user.
+        origin: If an agent wrote it for an outsider's request, an id that is the same for that
+            agent's requests of one correspondent, watch or condition.
+        is_confined: Whether that request is kept from seeing others, as those that it feeds are.
     """
 
     author: AddressText
@@ -786,6 +789,8 @@ class ItemHead:
     actions: ActionList | None = None
     from_person: PeerName | None = None
     to_person: PeerName | None = None
+    origin: ItemId | None = None
+    is_confined: bool | None = None
 
     @property
     def is_progress(self) -> bool:

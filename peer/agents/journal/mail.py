@@ -37,6 +37,15 @@ class MailJournal(TurnJournal[LocalPeer]):
         turn = peer.home[TurnStore].get_last_turn()
         return turn.depth if turn else None
 
+    def get_origin(self, peer: LocalPeer) -> tuple[str, bool]:
+        """See `TurnJournal`. The stored origin stays at home, because it may have an address."""
+        store = peer.home[TurnStore]
+        turn = store.get_last_turn()
+        request = store.find_request(turn.request_id) if turn else None
+        if request is None or not request.origin:
+            return "", False
+        return store.find_first_of_origin(request.origin), bool(request.is_confined)
+
     def begin_send(
         self,
         peer: LocalPeer,

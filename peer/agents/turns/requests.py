@@ -1,7 +1,9 @@
 """Give each input its request, and order the queued ones (REQUEST-1, REQUEST-3, REQUEST-6).
 
 An input starts a request, unless it is the requester's explicit reply to a message of one, or a
-reminder. All functions that write require a transaction.
+reminder. Once a mail, a watched file or a condition's output has fed a request, it is an
+*outsider's*, and so is each request that its messages feed (ORIGIN-1). All functions that write
+require a transaction.
 """
 
 from __future__ import annotations
@@ -37,10 +39,14 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
     message = find_message(peer, cause.subject) if request.id == cause.subject else None
     head = load_readable_head(message) if message else None
     if message is None or head is None:
-        request = request._replace(routine=cause.routine)
+        trigger = store.find_trigger(cause.subject) if cause.routine else ""
+        event = f"routine {cause.routine}"
+        origins = {"when": event, "watch": event, "mail": request.id}  # A poll adds the sender.
+        request = request._replace(routine=cause.routine, origin=origins.get(trigger, ""))
     elif cause.kind == LINKED:
         request = request._replace(requester=message.author)
     elif cause.kind == "message" and (replied := find_replied_request(peer, message, head.re)):
+        add_origin(peer, replied.id, head.origin or "", is_confined=bool(head.is_confined))
         return cause._replace(request_id=replied.id)
     else:
         body = canonical.decode(message.data)["body"] if message.kind == "question" else {}
@@ -50,12 +56,30 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
             parent_id=body.get("parent") or "",
             goal=body.get("goal") or "",
             priority=head.priority,
+            origin=head.origin or "",
+            is_confined=bool(head.origin and head.is_confined),
         )
     earlier = store.load_requests([request.id]).get(request.id)
     if earlier and (earlier.is_by_owner or earlier.requester == request.requester):
         request = request._replace(cancelled_at=earlier.cancelled_at)
     store.save_request(request)
     return cause._replace(request_id=request.id)
+
+
+def add_origin(peer: LocalPeer, request_id: str, origin: str, *, is_confined: bool = False) -> None:
+    """Record that an input with an origin, or with "", has joined a request.
+
+    A request with several sources shares its origin with no other, so that none of them gains a
+    right over the work of another.
+    """
+    store = peer.home[TurnStore]
+    if origin and (request := store.find_request(request_id)):
+        store.save_request(
+            request._replace(
+                origin=origin if origin == request.origin else request.id,
+                is_confined=request.is_confined or is_confined,
+            )
+        )
 
 
 def find_replied_request(
@@ -77,7 +101,12 @@ def find_replied_request(
 
 
 def is_asked_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
-    """Return whether a turn's request has a message, or an answer, in the owner's own words."""
+    """Return whether a turn's request has a message, or an answer, in the owner's own words.
+
+    That never counts in an outsider's request.
+    """
+    if peer.home[TurnStore].select_event_requests([turn.request_id]):
+        return False
     for cause in peer.home[TurnStore].list_journal_causes(turn.journal_id):
         is_answer = cause.parent_turn is not None
         is_served = cause.kind == "message" and (is_answer or cause.request_id == turn.request_id)
@@ -95,13 +124,13 @@ def is_asked_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
 def check_may_end(
     peer: LocalPeer, turn: TurnRecord, request_id: str, subject: str, approvers: Sequence[str] = ()
 ) -> None:
-    """Keep a turn for another user from ending a part of a request that is not theirs (PEOPLE-9).
+    """Keep a turn for an outsider or another user from changing others' work (ORIGIN-2, PEOPLE-9).
 
     Args:
         peer: The agent.
         turn: Its running turn.
-        request_id: The request to which the part belongs.
-        subject: A noun phrase for the part.
+        request_id: The request to which the work belongs, or "" if that is unknown.
+        subject: A noun phrase for the work.
         approvers: The names of further people who may end it.
 
     Raises:
@@ -109,6 +138,13 @@ def check_may_end(
     """
     store, classifier = peer.home[TurnStore], build_classifier(peer)
     served, affected = store.find_request(turn.request_id), store.find_request(request_id)
+    if served and served.origin:
+        source = served.origin, served.requester
+        if affected is None or (affected.origin, affected.requester) != source:
+            raise HumanNeededError(
+                f"{subject} belongs to other work, and this turn serves an outsider",
+                "tell your owner, who can ask for that in a new message",
+            )
     if served is None or classifier.has_same_user(served.requester):
         return
     names = {peer.short_name(served.requester), *classifier.list_users(served.requester)}
@@ -123,6 +159,8 @@ def move_input(peer: LocalPeer, cause: Cause, request_id: str) -> Cause:
     """Store an input as a part of the request whose turn serves it, and return it."""
     moved = cause._replace(request_id=request_id)
     if cause.request_id != request_id:
+        if source := peer.home[TurnStore].find_request(cause.request_id):
+            add_origin(peer, request_id, source.origin, is_confined=source.is_confined)
         peer.home[TurnStore].save_cause(moved)
         peer.home[TurnStore].remove_empty_request(cause.request_id)
     return moved

@@ -47,6 +47,9 @@ class Request(NamedTuple):
         goal: The id of the charter's goal that it serves, or "".
         priority: From 0 (most urgent) to 4.
         cancelled_at: The time of its cancellation, or 0.
+        origin: For an outsider's request, a text that it shares with the other requests of that
+            correspondent, watch or condition, or else its own id. It is "" for any other request.
+        is_confined: Whether its turns see no other request; see `peer.agents.turns.sight`.
     """
 
     id: str
@@ -58,6 +61,8 @@ class Request(NamedTuple):
     goal: str = ""
     priority: int = 2
     cancelled_at: int = 0
+    origin: str = ""
+    is_confined: bool = False
 
 
 class SentOrder(NamedTuple):
@@ -237,13 +242,19 @@ class TurnStore(Store):
         return [TurnRecord(*row) for row in rows]
 
     def select_event_requests(self, ids: Iterable[str]) -> set[str]:
-        """Return those of some requests that have an output, a file or a mail as an input."""
-        rows = self._db.read_batched(
-            "SELECT request_id FROM turn_cause CROSS JOIN routine_run USING (subject)"
-            " WHERE request_id IN (:batch) AND \"trigger\" IN ('when', 'watch', 'mail')",
-            set(ids) - {""},
-        )
-        return {row[0] for row in rows}
+        """Return those of some requests that are an outsider's."""
+        sql = "SELECT id FROM request WHERE id IN (:batch) AND +origin <> ''"
+        return {row[0] for row in self._db.read_batched(sql, set(ids) - {""})}
+
+    def find_first_of_origin(self, origin: str) -> str:
+        """Return the id of the oldest stored request with an origin, or ""."""
+        sql = "SELECT id FROM request WHERE origin = ? AND origin <> '' ORDER BY +added_at, +id"
+        return next((str(row[0]) for row in self._db.read(f"{sql} LIMIT 1", origin)), "")
+
+    def find_trigger(self, subject: str) -> str:
+        """Return the trigger of the routine's run with a subject, or ""."""
+        row = self._db.read_one('SELECT "trigger" FROM routine_run WHERE subject = ?', subject)
+        return str(row[0]) if row else ""
 
     def list_orders(self, request_id: str) -> list[SentOrder]:
         """Return the orders that the peer has sent about a request, oldest first."""

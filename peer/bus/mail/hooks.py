@@ -29,6 +29,8 @@ class SenderFields(NamedTuple):
     wake_depth: int | None = None
     agent: str | None = None
     from_person: str | None = None
+    origin: str | None = None
+    is_confined: bool | None = None
 
 
 class Routing(NamedTuple):

@@ -234,6 +234,8 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         actions=options.actions,
         from_person=options.sender.from_person,
         to_person=options.to_person,
+        origin=options.sender.origin,
+        is_confined=options.sender.is_confined,
     )
 
 

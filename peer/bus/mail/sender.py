@@ -45,7 +45,13 @@ def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
     if agent and is_agent_home(peer.home):
         journal = get_turn_journal(peer)
         depth = journal.get_depth(peer) if journal else None
-        return SenderFields(wake_depth=depth, agent=TURN_PROGRAM)
+        origin, is_confined = journal.get_origin(peer) if journal and is_message else ("", False)
+        return SenderFields(
+            wake_depth=depth,
+            agent=TURN_PROGRAM,
+            origin=origin or None,
+            is_confined=is_confined or None,
+        )
     if not is_message:
         return SenderFields(agent=agent)
     if peer.caller.task is not None:

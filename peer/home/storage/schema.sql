@@ -591,9 +591,12 @@ CREATE TABLE request (
     parent_id    TEXT NOT NULL,
     goal         TEXT NOT NULL,
     priority     INTEGER NOT NULL,
-    cancelled_at INTEGER NOT NULL
+    cancelled_at INTEGER NOT NULL,
+    origin       TEXT NOT NULL DEFAULT '',
+    is_confined  INTEGER NOT NULL DEFAULT 0
 );
 CREATE INDEX request_added ON request (added_at);
+CREATE INDEX request_origin ON request (origin) WHERE origin <> '';
 CREATE INDEX request_parent ON request (parent_id) WHERE parent_id <> '';
 
 CREATE TABLE turn (

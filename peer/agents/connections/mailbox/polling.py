@@ -36,6 +36,7 @@ from peer.agents.definition.config import Connection, Routine, load_agent_config
 from peer.agents.routines.checks import MAX_POLL_DELAY_MS, get_event_folder
 from peer.agents.routines.runs import add_mail_event
 from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine
+from peer.agents.turns.requests import add_origin
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -326,7 +327,7 @@ def _store_mail(
         store.delete(queued.id)
         if _is_handled(agent, mail.id):
             return False
-        request_id = add_mail_event(agent, routine, run, find_open_request_id(agent, parent))
+        request_id = _add_run(agent, routine, run, mail, find_open_request_id(agent, parent))
         mail = mail._replace(text=text, run=subject, request_id=request_id)
         thread = parent.thread if parent else mail.id
         store.save(mail._replace(thread=thread, stored_at=agent.clock.wall_ms()))
@@ -334,6 +335,21 @@ def _store_mail(
         if fetched.is_too_large or not (parsed.text or parsed.attachments or is_only_subject):
             _report_unreadable(agent, routine.name, mail, parsed.notices[-1])
     return True
+
+
+def _add_run(
+    agent: LocalPeer, routine: StoredRoutine, run: RoutineRun, mail: StoredMail, joined_id: str
+) -> str:
+    """Store a mail's run and its origin in a request, or with "" in a new one; return that id."""
+    request_id = add_mail_event(agent, routine, run, joined_id)
+    # Any visitor can type another's address into a form, and all of its mails have one sender.
+    is_identified = mail.sender and mail.correspondents == [mail.sender]
+    origin = f"mail {mail.sender}" if is_identified else request_id
+    if joined_id:
+        add_origin(agent, request_id, origin)
+    elif request := agent.home[TurnStore].find_request(request_id):
+        agent.home[TurnStore].save_request(request._replace(origin=origin))
+    return request_id
 
 
 def _save_files(
