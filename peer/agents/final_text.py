@@ -1,9 +1,9 @@
 """Send a turn's final text, or a notice, to its reader (CAUSE-8).
 
-The *reader* is the asker of the turn's question, or the owner after the owner's note, a routine or
-a reminder. The text of any other turn is only logged. Each message lists the request's calls that
-its reader has not been told (CALL-21). The owner gets a message of their own about those that must
-not go unmentioned (CALL-22).
+The *reader* is the asker of the turn's question, the requester after a reminder, or the owner after
+the owner's note or a routine. The text of any other turn is only logged. Each message lists the
+request's calls that its reader has not been told (CALL-21). The owner gets a message of their own
+about those that must not go unmentioned (CALL-22).
 """
 
 from __future__ import annotations
@@ -21,13 +21,14 @@ from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.peers import find_owner
 from peer.agents.turns import causes
 from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.requesters import find_asking_message, is_still_served
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.agents.workspace.store import PROPOSAL
 from peer.bus.mail.message import FYI_PRIORITY
-from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.caller import TURN_PROGRAM
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import trim_text
@@ -35,7 +36,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.members import shares_inbox
-from peer.trust.policy import build_classifier
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.messages import Answer, Body, Completion, Note, build_item
@@ -61,11 +61,11 @@ class Reader(NamedTuple):
     """The peer that waits for a turn's final text.
 
     Attributes:
-        address: Its full address, or the name of an invited person who waits for a reminder.
-        request: Its message, or None if it waits for a routine or a reminder.
+        address: Its full address.
+        request: Its message, to which the text replies, or None.
         is_person: Whether a person reads it, who also gets the text of a turn that must continue.
-        routine: The name of that routine or reminder.
-        thread: The conversation in which it has asked for the work that set the reminder.
+        routine: The name of the routine or reminder whose result the text is.
+        thread: The conversation of a text that replies to no message.
     """
 
     address: str
@@ -81,8 +81,9 @@ class Reader(NamedTuple):
 
     @property
     def question(self) -> StoredMessage | None:
-        """Its message if that is a question, or else None."""
-        return self.request if self.request and self.request.kind == "question" else None
+        """Its message if that is a question which the turn must settle, or else None."""
+        is_served = self.request and self.request.kind == "question" and not self.routine
+        return self.request if is_served else None
 
 
 def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
@@ -94,10 +95,7 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
             return Reader(_find_return_address(peer, message), message, is_person)
     for cause in requests:
         if cause.reports_to_owner:
-            owner, first = find_owner(peer), find_message(peer, cause.request_id)
-            address = first.sender if first and _is_from_colleague(peer, first) else owner
-            thread = first.thread if first and first.sender == address else None
-            return Reader(address, routine=cause.routine, thread=thread)
+            return _find_run_reader(peer, cause)
     for message in reversed(messages):
         head = load_readable_head(message)
         is_request = head and message.audience != ALL and not causes.is_passive(message, head)
@@ -106,11 +104,17 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
     return None
 
 
-def _is_from_colleague(peer: LocalPeer, message: StoredMessage) -> bool:
-    """Return whether one of an agent's `people` has written a message, and can still be reached."""
-    if message.agent or not build_classifier(peer).is_named_person(message.sender):
-        return False
-    return not message.from_person or find_person_state(peer, message.from_person) == "joined"
+def _find_run_reader(peer: LocalPeer, run: Cause) -> Reader:
+    """Return the requester of a reminder. The owner reads a routine, and stands in for it."""
+    message = find_asking_message(peer, run.request_id)
+    head = load_readable_head(message) if message else None
+    if message is None or head is None:
+        return Reader(find_owner(peer), routine=run.routine)
+    address = _find_return_address(peer, message)
+    if head.is_by_user or head.from_person or head.agent == TURN_PROGRAM:
+        return Reader(address, message, head.agent != TURN_PROGRAM, run.routine)
+    # A reply would wait for a session that has usually ended, so the session's user gets a note.
+    return Reader(address, routine=run.routine, thread=message.thread)
 
 
 def _find_return_address(peer: LocalPeer, message: StoredMessage) -> str:
@@ -329,7 +333,7 @@ def _fit_text(text: str, max_bytes: int = MAX_TEXT_BYTES) -> str:
 
 
 def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note) -> bool:
-    """Tell the sender of a request, or the owner for a routine, why it gets no answer.
+    """Tell the sender of a request, or the reader of a routine's run, why it gets no answer.
 
     Each request gets a notice once, and again only if it has stopped again after a retry.
 
@@ -349,7 +353,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
     if message is not None and message.audience != ALL and not message.auto:  # AUTO-2.
         reader = Reader(_find_return_address(peer, message), message)
     elif request.reports_to_owner:
-        reader = Reader(find_owner(peer), routine=request.routine)
+        reader = _find_run_reader(peer, request)
     else:
         return True
     # The words are left out, so that a later version can change them without sending it again.
@@ -385,6 +389,7 @@ def _send(
     is_progress: bool = False,
 ) -> None:
     request = reader.request
+    is_early = bool(reader.routine and request and is_still_served(peer, request))
     if reader.routine and isinstance(body, Note):
         body = Note(text=body.text, routine=reader.routine[: limits.line_chars_max])
     attach_journal(peer)
@@ -396,7 +401,7 @@ def _send(
         thread=request.thread if request else reader.thread,
         priority=FYI_PRIORITY if is_progress else 2,
         depth=(request.depth if request else 0) + 1 if is_automatic else 0,
-        is_interim=is_progress,
+        is_interim=is_progress or is_early,
         actions=report.build_list(),
         in_transaction=partial(report.record, peer),
         record_ids=record_ids,

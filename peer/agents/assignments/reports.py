@@ -21,6 +21,7 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import is_muted
 from peer.trust.policy import Action, build_classifier, find_allowed_ids
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Signal, SignalStep
@@ -45,8 +46,12 @@ def _choose_report(
     agent: LocalPeer, request_id: str, address: str, last_step: str
 ) -> SignalStep | None:
     request = agent.home[TurnStore].find_request(request_id)
-    if request is None:  # It may be waiting for its attachments.
-        return None
+    if request is None:  # It was refused, or it may be waiting for its attachments.
+        question = find_message(agent, request_id)
+        is_refused = question and question.author == address and is_muted(agent.home, address)
+        if not is_refused or last_step == "failed":
+            return None
+        return "returned" if last_step == "recall" else "failed"
     state = _FINAL_STATES.get(load_state(agent, request.id))
     if last_step == "recall" and request.requester == address and state in (None, "failed"):
         return _give_back(agent, request)

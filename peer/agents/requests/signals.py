@@ -12,11 +12,14 @@ from peer.agents.assignments.steps import (
 )
 from peer.agents.runner.control import receive_control
 from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.requesters import is_from_muted_member
+from peer.agents.turns.store import TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.bus.mail.assignments import AssignmentStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.policy import Action, find_allowed_ids, is_from_owner
 from soma_protocol.messages import Control, Item, Listing, Signal
 
@@ -29,7 +32,8 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
         return None
     author, body = item.head.author, item.body
     message = peer.home.messages.get(item.id)
-    if not find_allowed_ids(peer, Action.WAKE, [message], is_accepted=True):
+    is_trusted = find_allowed_ids(peer, Action.WAKE, [message], is_accepted=True)
+    if not (is_trusted or _is_muted_requesters_watch(peer, message, body)):
         return f"message {item.id[:8]} is refused: {peer.short_name(author)} is not trusted"
     if isinstance(body, Listing):
         store_listing(peer, author, body)
@@ -46,6 +50,15 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
         if peer.home.state.get(key) != "recall":  # Its answer also serves a watch.
             peer.home.state.put(key, body.step)
     return None
+
+
+def _is_muted_requesters_watch(peer: LocalPeer, message: StoredMessage, body: object) -> bool:
+    """Return whether a muted member asks for the end of its own request (CAUSE-25)."""
+    if not (isinstance(body, Signal) and body.step in ("watch", "recall")):
+        return False
+    request = peer.home[TurnStore].find_request(body.request)
+    is_own = request is None or request.requester == message.author
+    return is_own and is_from_muted_member(peer, message)
 
 
 def receive_order(peer: LocalPeer, item: Item, audience: str) -> str | None:

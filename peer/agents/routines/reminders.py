@@ -18,6 +18,7 @@ from peer.agents.routines.status import RoutineStatus, describe_routine, format_
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
 from peer.agents.turns.limits import is_below_event_share, is_event_turn
+from peer.agents.turns.requesters import get_request_depth, report_removed_reminder
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import HEARTBEAT, TurnRecord, TurnStore
 from peer.agents.turns.succession import NEXT_RUN, may_be_begun
@@ -156,7 +157,9 @@ def _make_own_routine(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine)
 
 def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
     delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
-    depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
+    # The result wakes the requester, so starting at 0 would let two agents go on for ever.
+    is_long = delay_ms >= NEW_CHAIN_DELAY_MS
+    depth = get_request_depth(peer, turn.request_id) if is_long else turn.depth
     routine = _make_own_routine(peer, turn, routine)
     routine = routine._replace(depth=depth, request_id=turn.request_id)
     if may_be_begun(peer, turn.journal_id):  # The same reminder may have come already.
@@ -231,7 +234,8 @@ def remove_routine(peer: LocalPeer, name: str) -> None:
     """
     store = peer.home[RoutineStore]
     with peer.home.db.atomic(durable=True):
-        if runs.get_routine(peer, name).set_by != "agent":
+        routine = runs.get_routine(peer, name)
+        if routine.set_by != "agent":
             command = f"peer agent add {peer.name}"
             remedy = f"the owner removes it from agent.toml, and runs `{command}`"
             if name == HEARTBEAT:
@@ -240,8 +244,10 @@ def remove_routine(peer: LocalPeer, name: str) -> None:
                 f"{peer.name} has not set the routine {name} itself",
                 remedy,
             )
+        if routine.next_at or not all(run.is_active for run in runs.list_open_runs(peer, name)):
+            report_removed_reminder(peer, routine.request_id)
         store.delete(name)
-        runs.update_open_slots(peer, {routine.name: routine for routine in store.list_all()})
+        runs.update_open_slots(peer, {each.name: each for each in store.list_all()})
 
 
 def parse_time_ms(peer: LocalPeer, text: str) -> tuple[int, int]:

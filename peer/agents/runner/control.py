@@ -19,6 +19,7 @@ from peer.agents.turns.cancellation import cancel_request, find_serving_agent, i
 from peer.agents.turns.causes import collect_causes, find_cause_message, get_text
 from peer.agents.turns.limits import find_obstacle, pause_agent, resume_agent
 from peer.agents.turns.outcomes import SILENCE, explain_absence
+from peer.agents.turns.requesters import is_from_muted_member
 from peer.agents.turns.states import (
     UNFINISHED_INPUT_STATES,
     apply_event,
@@ -59,6 +60,7 @@ def receive_control(agent: LocalPeer, item: Item, audience: str) -> str | None:
     if request is None:  # It may yet arrive, and is then cancelled at once.
         request = Request(request_id, order.sender, agent.clock.wall_ms(), is_by_owner)
     is_trusted = is_by_owner or find_allowed_ids(agent, Action.WAKE, [order], is_accepted=True)
+    is_trusted = is_trusted or (action == "cancel" and is_from_muted_member(agent, order))
     if not (is_by_owner or (is_trusted and request.requester == order.sender)):
         return f"message {item.id[:8]} is refused: only its requester can {action} a request"
     result = control_request(agent, request, action, is_by_user=item.head.is_by_user)

@@ -9,6 +9,7 @@ one for the agent's own work to stop, and one for the confirmation of each agent
 from __future__ import annotations
 
 from peer.agents.turns.outcomes import SILENCE, is_asking_agent, list_outcomes
+from peer.agents.turns.requesters import find_asking_message
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import CANCELLING, Cause, Request, TurnStore
 from peer.bus.mail.sender import find_message
@@ -16,7 +17,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.statistics import has_assignment
 from peer.trust.governance.escalations import compose_automatic
-from peer.trust.policy import build_classifier
+from peer.trust.policy import build_classifier, is_from_owner
 from soma_protocol.messages import Control, ControlAction, Note, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -31,12 +32,16 @@ def cancel_request(agent: LocalPeer, request: Request) -> list[Cause]:
     causes = store.list_request_causes(request.id)
     inputs = [cause for cause in causes if cause.parent_turn is None and cause.state != "dropped"]
     unfinished = [cause for cause in inputs if cause.state in UNFINISHED_INPUT_STATES]
+    told_ids = [cause.subject for cause in unfinished]
+    if store.has_reminder(request.id) or any(cause.routine for cause in unfinished):
+        asking = find_asking_message(agent, request.id)  # Its author awaits the reminder's result.
+        told_ids += [asking.id] if asking and not is_from_owner(agent, asking) else []
     store.save_request(request._replace(cancelled_at=now_ms))
     store.delete_reminders(request.id)
     for cause in inputs:
         apply_event(agent, cause, "drop")
     # The text of the request's own outcome names the messages whose senders must be told.
-    subjects = " ".join(cause.subject for cause in unfinished)
+    subjects = " ".join(dict.fromkeys(told_ids))
     awaited = Cause(CANCELLING, request.id, "awaited", now_ms, parent_turn=0, request_id=request.id)
     store.save_cause(awaited._replace(text=subjects))
     for journal_id in {cause.journal_id for cause in inputs if cause.journal_id}:

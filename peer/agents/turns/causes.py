@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from peer.agents.turns import outcomes, succession
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.requesters import refuse_unheard_message
 from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.bus.mail.message import FYI_PRIORITY
@@ -23,10 +24,9 @@ from peer.home.storage import state_keys, statistics
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, one_line
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.charter_rules import is_within_auto_send_limit
-from peer.trust.policy import OWNERS, Action, Party, build_classifier, find_allowed_ids
+from peer.trust.policy import OWNERS, Action, build_classifier, find_allowed_ids
 from soma_protocol import canonical
-from soma_protocol.messages import MAX_AUTO_DEPTH, Completion, ItemHead, Note
+from soma_protocol.messages import Completion, ItemHead
 from soma_protocol.page import ALL
 
 MESSAGE_KINDS = ("note", "question", "answer", "alert")
@@ -230,13 +230,20 @@ def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
         if not (is_item_cause(cause.kind) and _is_stale(peer, cause)):
             current.append(cause)
         elif not _needs_acceptance(peer, cause):
-            apply_event(peer, cause, "drop")
+            drop_message(peer, cause)
         elif cause.parent_turn is None:
             _withhold(peer, cause)  # Rights or private data have grown since the message arrived.
         else:
             peer.home[TurnStore].remove_cause(cause)  # Once released, it is a late answer.
             _withhold(peer, Cause("message", cause.subject, "passive", cause.added_at))
     return current
+
+
+def drop_message(peer: LocalPeer, cause: Cause) -> None:
+    """Drop a stale message, and tell a sender that is no longer heard. Requires a transaction."""
+    apply_event(peer, cause, "drop")
+    if cause.parent_turn is None and (message := find_message(peer, cause.subject)):
+        refuse_unheard_message(peer, message)
 
 
 def _needs_acceptance(peer: LocalPeer, cause: Cause) -> bool:
@@ -315,27 +322,11 @@ def _collect_items(peer: LocalPeer) -> None:
                 _collect_item(peer, message)
             elif message.id in unaccepted_ids:
                 _collect_unaccepted(peer, message)
-            elif _is_question_of_guest(peer, message):
-                _refuse_question(peer, message)
-            elif message.is_local and message.agent and message.kind in awaited_kinds:
+            elif not message.is_local:
+                refuse_unheard_message(peer, message)
+            elif message.agent and message.kind in awaited_kinds:
                 outcomes.await_outcome(peer, awaited_kinds[message.kind], message.id)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
-
-
-def _is_question_of_guest(peer: LocalPeer, message: StoredMessage) -> bool:
-    if (message.kind, message.audience) != ("question", peer.address) or message.auto:
-        return False
-    return build_classifier(peer).classify_sender(message, Action.WAKE) is Party.GUEST
-
-
-def _refuse_question(peer: LocalPeer, question: StoredMessage) -> None:
-    """End a guest's wait for an answer that no turn will give (CAUSE-25)."""
-    if question.depth < MAX_AUTO_DEPTH and is_within_auto_send_limit(peer, question.author):
-        text = (
-            f"{peer.name} has not read this. Ask its owner to name you in its `people`, and then "
-            "send it again."
-        )
-        succession.queue_reply(peer, question, Note(text=text))
 
 
 def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.agents.peers import iter_hosted_agents, open_host
-from peer.agents.turns.causes import get_text, release_cause
+from peer.agents.turns.causes import drop_message, get_text, release_cause
 from peer.agents.turns.outcomes import SILENCE, continue_requests
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnStore
@@ -56,7 +56,7 @@ def review_held_messages(agent: LocalPeer) -> None:
         for cause in store.list_causes("unaccepted"):
             message = find_message(agent, cause.subject)
             if not (message and find_allowed_ids(agent, Action.WAKE, [message], is_accepted=True)):
-                apply_event(agent, cause, "drop")
+                drop_message(agent, cause)
             elif find_allowed_ids(agent, Action.WAKE, [message]):
                 release_cause(agent, cause, message)
         continue_requests(agent)
