@@ -15,6 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from peer.agents.connections.actions import Report, attach_journal, prepare_report
+from peer.agents.connections.failures import is_open_failure
 from peer.agents.connections.store import CALL, CallStore
 from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.journal.store import ITEM, NOTICE, JournalStore
@@ -47,6 +48,7 @@ HEARTBEAT_OK = "HEARTBEAT_OK"  # OpenClaw's checklists ask for this instead.
 UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 MAX_LINKED_ANSWER_BYTES = 8_000
+_REPORT_DELAY_MS = 60_000  # For the next turn to report a refused call together with its answer.
 _SILENT_TEXTS = ("", NO_REPLY, HEARTBEAT_OK)
 _ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
@@ -153,7 +155,7 @@ def send_final_text(
         commit()
 
     if reader is not None:
-        report = prepare_report(peer, turn.request_id, reader.recipient)
+        report = prepare_report(peer, turn.request_id, reader.recipient, reader.request)
         body, is_automatic = _choose_body(peer, turn, reader, text, report, is_waiting=is_waiting)
         if body is not None:
             send = partial(_send, is_automatic=is_automatic, is_progress=is_waiting)
@@ -169,7 +171,7 @@ def report_refusals(peer: LocalPeer, request_id: str) -> None:
     It requires a transaction. `announce_calls` reports a call whose outcome is unknown.
     """
     report = prepare_report(peer, request_id, find_owner(peer))
-    if any(each.is_approved and each.outcome in ("refused", "denied") for each in report.entries):
+    if any(each.is_failure and each.outcome != "unknown" for each in report.entries):
         text = f"A call that you approved for {peer.name} has not succeeded."
         unused = peer.home[CallStore].list_unused_approvals(peer.clock.wall_ms())
         if {call.id for call in unused} & {entry.subject for entry in report.entries}:
@@ -181,14 +183,17 @@ def report_refusals(peer: LocalPeer, request_id: str) -> None:
 
 
 def report_delayed_refusals(peer: LocalPeer) -> None:
-    """Apply `report_refusals` to the results of calls that no turn is about to read."""
+    """Apply `report_refusals` to the results of calls that no turn has reported at once."""
     store = peer.home[TurnStore]
     pending_ids = {cause.journal_id for cause in store.list_causes("pending")}
     is_stalled = bool(find_obstacle(peer)) and store.get_running_turn() is None
+    overdue_ms = peer.clock.wall_ms() - _REPORT_DELAY_MS
     for request_id in {
         cause.request_id
         for cause in store.list_causes("arrived")
-        if cause.kind == CALL and (is_stalled or cause.journal_id not in pending_ids)
+        if cause.kind == CALL and (call := peer.home[CallStore].find(cause.subject))
+        if is_open_failure(peer, call)
+        if is_stalled or cause.journal_id not in pending_ids or call.changed_at <= overdue_ms
     }:
         with peer.home.transaction(durable=False):
             report_refusals(peer, request_id)
@@ -369,7 +374,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, notice: Note)
         journal.add_entry(turn.id, NOTICE, digest=digest, result=" ".join(ids))
 
     try:
-        report = prepare_report(peer, request.request_id, reader.recipient)
+        report = prepare_report(peer, request.request_id, reader.recipient, reader.request)
         _send(peer, reader, notice, report, record_notice, is_automatic=True)
     except HomeError:
         raise

@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from peer.agents.connections.failures import is_open_failure
 from peer.agents.connections.permissions import format_target
 from peer.agents.connections.store import THE_OWNER, CallStore, StoredCall
 from peer.agents.journal.mail import MailJournal
@@ -24,6 +25,7 @@ from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.storage.database import Store
+from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel, format_timestamp, one_line
 from peer.home.turn_journal import SendAction
 from peer.trust.policy import Action, build_classifier, is_allowed
@@ -78,14 +80,14 @@ class Entry(NamedTuple):
         subject: The id of an own call, or else the child's address, a slash and an id.
         call: The call with its arguments, or None for omitted calls.
         omitted: The number of those.
-        is_approved: Whether it is an own call that a person has approved.
+        is_failure: Whether it is an own call that the owner must see; see `is_open_failure`.
     """
 
     journal_id: int
     subject: str
     call: ReportedCall | None
     omitted: int = 0
-    is_approved: bool = False
+    is_failure: bool = False
 
     @property
     def outcome(self) -> str:
@@ -148,29 +150,35 @@ def _hide_arguments(call: ReportedCall) -> ReportedCall:
     return replace(call, call=one_line(public + rest, _TEXT_CHARS), arguments=None)
 
 
-def prepare_report(agent: LocalPeer, request_id: str, address: str) -> Report:
-    """Return the calls of a request and of its children that a peer has not been told."""
+def prepare_report(
+    agent: LocalPeer, request_id: str, address: str, asked: StoredMessage | None = None
+) -> Report:
+    """Return the calls of a request and of its children that a peer has not been told.
+
+    Args:
+        agent: The agent.
+        request_id: The request.
+        address: The peer, or an invited person's name.
+        asked: The message to which the report replies. If a session or a program of the owner has
+            written it, the reply goes there, and the owner is still to be told.
+    """
     classifier = build_classifier(agent)
-    report = Report(OWNER if classifier.is_owner(address) else address)
+    head = load_readable_head(asked) if asked else None
+    is_for_user = classifier.is_owner(address) and (head is None or head.is_by_user)
+    report = Report(OWNER if is_for_user else address)
     if not (request_id and classifier.allows(Action.WAKE, address)):
         return report
     entries = []
     for journal_id in _list_journal_ids(agent, request_id):
         reported = agent.home[ReportStore].load_outcomes(journal_id, report.reader)
         entries += [
-            Entry(
-                journal_id,
-                call.id,
-                describe_call(agent, call),
-                0,
-                bool(call.is_approved or call.approved_until),
-            )
+            Entry(journal_id, call.id, describe_call(agent, call), 0, is_open_failure(agent, call))
             for call in agent.home[CallStore].list_in_journal(journal_id)
             if reported.get(call.id) != call.outcome
         ]
         relayed = _list_child_entries(agent, journal_id)
         entries += [entry for entry in relayed if reported.get(entry.subject) != entry.outcome]
-    shows_arguments = report.reader == OWNER or classifier.is_owners_agent(address)
+    shows_arguments = classifier.is_owner(address) or classifier.is_owners_agent(address)
     return Report(report.reader, entries, shows_arguments)
 
 
@@ -245,7 +253,7 @@ class _ReportingJournal(MailJournal):
         has_room = isinstance(body, Note | Answer | Question) and size <= limits.item_bytes_max
         if not (is_reader and has_room):
             return action  # A later message lists them.
-        report = prepare_report(peer, turn.request_id, address)
+        report = prepare_report(peer, turn.request_id, address, action.question)
 
         def record_both(then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
             action.record(then, ids)

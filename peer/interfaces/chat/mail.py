@@ -176,6 +176,8 @@ def _build_notification(peer: LocalPeer, holder: LocalPeer, stored: StoredMessag
         heading += f" ({routine})"
     if action_count := len(message.actions) + message.omitted_actions:
         heading += f", with {format_count(action_count, 'action')}"
+    if count := sum(action.outcome in ("refused", "unknown") for action in message.actions):
+        heading += f" ({count} refused or unknown)"  # A lock screen shows only the first line.
     request = _find_request(holder, stored) if agent else None
     is_awaited = request is not None and stored.stored_at - request.stored_at < _AWAITED_REPLY_MS
     received = find_message(peer, stored.id)

@@ -25,6 +25,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.interfaces.chat.mail import find_machine, list_mail
 from peer.interfaces.views.action_items import list_action_items
+from peer.interfaces.views.failed_calls import FAILED_CALL
 from peer.interfaces.views.models import make_action_item
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import (
@@ -94,6 +95,8 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
             continue
         if item.id and _stands_for_message(peer, item):
             open_mail[item.id] = item
+        elif item.kind == FAILED_CALL:
+            continue  # The message that reports it is about to follow.
         elif item.kind == "silent_machine":
             entries.append(_describe_silence(peer, item))
         elif item.kind == "admission" and item.subject in agents:
@@ -123,10 +126,10 @@ def _list_escalations(peer: LocalPeer, agent: LocalPeer) -> Iterator[ActionItem]
 
 
 def _stands_for_message(peer: LocalPeer, item: ActionItem) -> bool:
-    """Return whether an item is a question, or an alert that no health check keeps repeating."""
+    """Return whether an item is a question, a failed call, or an alert of no health check."""
     message = find_message(peer, item.id or "") if item.kind == "message" else None
     is_alert = message is not None and message.kind == "alert" and not message.auto
-    return is_alert or item.kind == "question"
+    return is_alert or item.kind in ("question", FAILED_CALL)
 
 
 def _describe_silence(peer: LocalPeer, item: ActionItem) -> Notification:

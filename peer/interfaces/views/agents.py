@@ -20,6 +20,7 @@ from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.state_keys import RESTORE_PAUSE
 from peer.home.text import format_count, format_timestamp, one_line
+from peer.interfaces.views.failed_calls import list_reported_failures, list_unreported_failures
 from peer.interfaces.views.models import make_action_item
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import has_left
@@ -31,7 +32,12 @@ _MAX_NAMES_CHARS = 400
 
 def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
     """Yield an action item for each thing that keeps one of the agents from its mail."""
-    yield from (*_list_pause_items(peer, agents), *_list_omission_items(peer))
+    yield from _list_pause_items(peer, agents)
+    # An agent's calls, and the names of its files, are private to it and its owner.
+    if not get_agent_name(peer.caller):
+        yield from list_reported_failures(peer)
+        for local in iter_hosted_agents(peer):
+            yield from (*list_unreported_failures(peer, local), *_list_omission_items(peer, local))
     for agent in agents:
         name = agent.name
         items = list(_list_move_items(peer, agent))
@@ -96,28 +102,23 @@ def list_unserved_items(peer: LocalPeer) -> Iterator[ActionItem]:
             yield replace(item, since=since, sender=peer.short_name(each.requester))
 
 
-def _list_omission_items(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield an item for each local agent whose turns lack some insights, files, skills or jobs."""
-    if get_agent_name(peer.caller):  # The names of its files are a part of an agent's memory.
+def _list_omission_items(peer: LocalPeer, agent: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the items of a local agent whose turns lack some insights, files, skills or jobs."""
+    for authors, remedy in explain_missing_insights(peer, agent):
+        names = one_line(", ".join(authors), _MAX_NAMES_CHARS)
+        text = f"{agent.name} is not shown the insights of {names} without your approval"
+        yield make_action_item(peer, "withheld_insights", agent.name, text, remedy, severity="warn")
+    omissions = list_omissions(load_agent_config(agent.home), with_minor=False)
+    if not omissions:
         return
-    for agent in iter_hosted_agents(peer):
-        for authors, remedy in explain_missing_insights(peer, agent):
-            names = one_line(", ".join(authors), _MAX_NAMES_CHARS)
-            text = f"{agent.name} is not shown the insights of {names} without your approval"
-            yield make_action_item(
-                peer, "withheld_insights", agent.name, text, remedy, severity="warn"
-            )
-        omissions = list_omissions(load_agent_config(agent.home), with_minor=False)
-        if not omissions:
-            continue
-        text, remedy = f"{omissions[0].subject} {omissions[0].problem}", omissions[0].remedy
-        if len(omissions) > 1:
-            names = one_line(", ".join(each.subject for each in omissions), _MAX_NAMES_CHARS)
-            text = f"{len(omissions)} files, skills or jobs are cut or unused: {names}"
-            remedy = f"see each with its fix in `peer agent show {agent.name}`"
-        yield make_action_item(
-            peer, "omission", agent.name, f"{agent.name}: {text}", remedy, severity="warn"
-        )
+    text, remedy = f"{omissions[0].subject} {omissions[0].problem}", omissions[0].remedy
+    if len(omissions) > 1:
+        names = one_line(", ".join(each.subject for each in omissions), _MAX_NAMES_CHARS)
+        text = f"{len(omissions)} files, skills or jobs are cut or unused: {names}"
+        remedy = f"see each with its fix in `peer agent show {agent.name}`"
+    yield make_action_item(
+        peer, "omission", agent.name, f"{agent.name}: {text}", remedy, severity="warn"
+    )
 
 
 def _list_move_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionItem]:

@@ -34,6 +34,7 @@ MAX_REQUESTS = 6
 MAX_WARNINGS = 5
 _ITEM_LINKS = {
     "agent_message": ("/messages/{}", "Read"),
+    "failed_call": ("/messages/{}", "Read"),
     "failed_request": ("/requests", "Review"),
     "unserved_request": ("/requests/{}", "Review"),
 }
@@ -117,7 +118,7 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "item_links": {
             item: ItemLink("", path.format(item.subject), label)
             for item in action_items
-            if item.kind in _ITEM_LINKS
+            if item.kind in _ITEM_LINKS and item.subject
             for path, label in [_ITEM_LINKS[item.kind]]
         },
         "machines": machines,
