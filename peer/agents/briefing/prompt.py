@@ -135,7 +135,7 @@ missing ones. Each changing call to a connection for this work is held for your 
 
 _STEERING_NOTICE = """\
 Where it changes your work, follow it. Otherwise finish that work too. Answer it in your final \
-text, which goes to your owner with any answer that you have already given in this turn."""
+text, which is sent with any answer that you have already given in this turn."""
 
 # Without this, a small model describes a call and invents its result. After the request, it would
 # be repeated in the answer.
@@ -293,7 +293,8 @@ def format_steering(message: TurnMessage) -> str:
     """Return the text with which a message joins a running turn. It has the message's full id."""
     parent = [entry for entry in message.history if entry.id == message.re]
     text = _format_message(replace(message, history=parent, omitted_history=0))
-    return f"# Your owner has written during this turn ({message.id})\n{_STEERING_NOTICE}\n{text}"
+    writer = "Your owner" if message.authority == "owner" else "Your requester"
+    return f"# {writer} has written during this turn ({message.id})\n{_STEERING_NOTICE}\n{text}"
 
 
 def _explain_sharing(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfig) -> Iterator[str]:

@@ -23,7 +23,8 @@ mail         The mails that an agent knows, their threads, and the limits of rul
 states       A call's state, with its journal entry and the cause that awaits it.
 approvals    The owner's decisions, and the notices about unknown calls and broken connections.
 actions      The calls that a message reports to its reader.
-doubt        The calls that the agent may have made without knowing it.
+doubt        The calls that no rule covers, because they may be repeated or corrected.
+fetching     The newest input of a request, before one of its changing calls.
 calls        The steps by which a call is made, replayed or held.
 mailbox      The transport of a mailbox, and the polls for new mail.
 clients      The client and the transport for each kind of connection.

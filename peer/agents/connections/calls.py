@@ -5,16 +5,18 @@ A read is sent as it is. A changing call is first compared with the stored ones 
 1. If its journal has an identical call, the caller gets its state, or its result once.
 2. It is refused if an identical call is open for another input of its request, or for another slot
    of its routine.
-3. It takes over the approval of an identical call that the service has turned away. Without one,
+3. Its request's newest input is fetched (`fetching.py`). It is refused if the engine is about to
+   get that as steering.
+4. It takes over the approval of an identical call that the service has turned away. Without one,
    it is held if no rule lets it pass (`matching.py`), or if it is in doubt (`doubt.py`).
-4. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
+5. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
    is done, unknown, or was never sent.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
@@ -27,8 +29,10 @@ from peer.agents.connections.approvals import (
     clear_problem,
     report_problem,
 )
-from peer.agents.connections.doubt import explain_doubt
+from peer.agents.connections.doubt import explain_doubt, list_unread_for_call
+from peer.agents.connections.fetching import fetch_from_mailboxes, fetch_from_requester
 from peer.agents.connections.fields import parse_readable_fields
+from peer.agents.connections.kept_servers import find_request_id
 from peer.agents.connections.matching import Verdict, match_call
 from peer.agents.connections.offering import select_tools
 from peer.agents.connections.paths import normalize_call
@@ -50,9 +54,9 @@ from peer.agents.connections.states import (
     compute_approval_id,
     describe_correction,
     describe_outcome,
+    explain_lost_rule,
     find_withdrawal_reason,
     format_call,
-    has_lost_rule,
     hold_again,
     mark_unknown,
     may_retry,
@@ -88,6 +92,10 @@ _PURPOSE_CHARS = 300
 # These replies say that the service has not looked at the call, so they are no result (CALL-8).
 _NOT_NOW = (HTTPStatus.UNAUTHORIZED, HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 _NO_REPLY = Reply("")
+_STEERED = (
+    "It was NOT sent, because a new message has come, which you get after this step. Read that"
+    " first, and make the call again only if it is still wanted."
+)
 
 TransportOpener = Callable[[Connection], Transport]
 
@@ -105,6 +113,7 @@ class Attempt:
             have stopped waiting. An identical call is then its retry, and gets the result once.
         has_pending_call: Whether it has been told to wait for one of them.
         read_count: The number of its calls that change nothing.
+        steer: Returns whether its engine gets the messages with some ids after the present step.
     """
 
     turn_id: int
@@ -114,6 +123,7 @@ class Attempt:
     repeatable_ids: set[str] = field(default_factory=set)
     has_pending_call: bool = False
     read_count: int = 0
+    steer: Callable[[Collection[str]], bool] | None = None
 
 
 class ConnectionClient:
@@ -182,13 +192,22 @@ class ConnectionClient:
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
         read_orders(agent)
+        gap = self._fetch_input(call, turn.request_id)
+        unread = list_unread_for_call(agent, call, self._require_turn(attempt))
+        if unread and attempt.steer and attempt.steer([cause.subject for cause in unread]):
+            return CallResult("refused", _STEERED)
         with agent.home.transaction():
-            stored = self._store_call(call, attempt, one_line(purpose, _PURPOSE_CHARS))
+            stored = self._store_call(call, attempt, one_line(purpose, _PURPOSE_CHARS), gap)
         reply = _NO_REPLY
         if stored.state == "sending":
             stored, reply = self._send_stored(stored)
         announce_calls(agent)
         return attempt.folder.deliver(_build_result(stored, attempt), reply)
+
+    def _fetch_input(self, call: Call, request_id: str) -> str:
+        """Store a request's newest input, and return why some may be missing, or ""."""
+        gap = fetch_from_mailboxes(self._agent, request_id, self._opener)
+        return fetch_from_requester(self._agent, request_id) or gap
 
     def _normalize(self, call: Call) -> Call:
         return normalize_call(self._connection, call)
@@ -225,6 +244,10 @@ class ConnectionClient:
         except NotSentError as error:
             problem = str(error)
         read_orders(agent)
+        call = agent.home[CallStore].find(call_id)
+        # A message that is on its way holds the call when it arrives, and an outage only delays it.
+        if call and call.is_unasked and self._fetch_input(call.call, find_request_id(agent, call)):
+            return
         with agent.home.transaction():
             call = agent.home[CallStore].find(call_id)
             if call is None or call.state != "approved" or not may_send(agent):
@@ -235,8 +258,8 @@ class ConnectionClient:
                 return
             if call.is_retrying and not may_retry(agent, call):
                 return
-            if has_lost_rule(agent, call):
-                hold_again(agent, call, "it was NOT sent, because its rule is revoked or changed")
+            if reason := explain_lost_rule(agent, call):
+                hold_again(agent, call, f"it was NOT sent, because {reason}")
                 return
             call = call._replace(approved_until=agent.clock.wall_ms() + DAY_MS)
             if problem:
@@ -324,8 +347,8 @@ class ConnectionClient:
         is_remembered = bool(attempt.session) and stored.session == attempt.session
         return stored.id in attempt.matched_ids or is_remembered or self._has_finished(stored)
 
-    def _store_call(self, call: Call, attempt: Attempt, purpose: str) -> StoredCall:
-        """Record a new changing call as `held` or as `sending`."""
+    def _store_call(self, call: Call, attempt: Attempt, purpose: str, gap: str) -> StoredCall:
+        """Record a new call as `held` or as `sending`. `gap` is the result of `_fetch_input`."""
         agent = self._agent
         turn = self._require_turn(attempt)
         if not is_selected(self._connection, call.method):  # The owner has just changed that.
@@ -343,16 +366,20 @@ class ConnectionClient:
             sent_at=agent.clock.wall_ms(),
             purpose=purpose,
         )
-        new = _take_unused_approval(agent, new) or self._apply_rules(new, turn, attempt)
+        may_be_corrected = gap or list_unread_for_call(agent, call, turn)
+        approved = None if may_be_corrected else _take_unused_approval(agent, new)
+        new = approved or self._apply_rules(new, turn, attempt, gap)
         text = truncate(format_call(new.call), MAX_JOURNAL_CHARS)
         entry_id = agent.home[JournalStore].add_entry(turn.id, CALL, text=text)
         return save_call(agent, new._replace(entry_id=entry_id))
 
-    def _apply_rules(self, new: StoredCall, turn: TurnRecord, attempt: Attempt) -> StoredCall:
+    def _apply_rules(
+        self, new: StoredCall, turn: TurnRecord, attempt: Attempt, gap: str
+    ) -> StoredCall:
         """Return a new call with the rule that lets it pass, or else as a held one."""
         agent, call = self._agent, new.call
         store = agent.home[CallStore]
-        doubt = explain_doubt(agent, call, turn, partial(self._is_known, attempt))
+        doubt = explain_doubt(agent, call, turn, partial(self._is_known, attempt)) or gap
         verdict = self._match_rules(call, turn)
         if verdict.rule is not None and not doubt:
             return new._replace(rule_hash=hash_rule(verdict.rule))

@@ -1,16 +1,17 @@
-"""Find the changing calls that an agent may have made without knowing it (CALL-7).
+"""Find the changing calls that may have been made already, or corrected (CALL-7, CALL-14).
 
 Such a call is *in doubt*: `allow` does not cover it, so the owner is asked. `explain_doubt` checks
-four situations in this order.
+five situations in this order.
 
 | Situation                                          | Calls in doubt                            |
 |----------------------------------------------------|-------------------------------------------|
 | Records may be lost; see `begin_doubt`             | All for earlier input, and those of each  |
 |                                                    | routine's first run that makes any        |
 | An earlier attempt made calls that are not matched | Those to the same connection              |
-| Another input of the request made calls            | Identical ones                            |
+| Another input of the request or batch made calls   | Identical ones                            |
 | A timed routine's run failed after changing calls  | Those to the same endpoint, until a run   |
 |                                                    | has succeeded or waits                    |
+| The request has a message or a mail that is unread | All                                       |
 
 The first kind of doubt passes to the messages and reminders of such work, which may be repetitions
 too. A call whose outcome is unknown never counts as matched for its own endpoint.
@@ -20,13 +21,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.agents.connections.states import store_call
+from peer.agents.connections.states import UNREAD, list_corrections, store_call
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Rule
 from peer.agents.routines.store import RoutineStore, StoredRoutine
-from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import mark_first_run, may_be_begun
+from peer.agents.turns.unread import find_first_failure
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.text import format_minute, format_timestamp
@@ -62,6 +64,12 @@ def explain_doubt(
         is_unmatched = earlier.connection == call.connection and not is_known(earlier)
         if (has_effect and is_unmatched) or (earlier.is_in_doubt and _is_alike(earlier, call)):
             return _REWORDED
+        if (
+            earlier.send_count
+            and earlier.is_identical(call)
+            and _is_of_other_part(agent, earlier, turn)
+        ):
+            return _REPEATED
     for earlier in store.list_of_other_inputs(turn.request_id, turn.journal_id):
         if earlier.send_count and earlier.is_identical(call):
             return _REPEATED
@@ -70,7 +78,20 @@ def explain_doubt(
         if earlier.send_count and earlier.state in OPEN_STATES and _is_alike(earlier, call):
             return _REWORDED
     failed = store.list_of_failed_runs(subject) if routine.is_timed else []
-    return _AFTER_FAILURE if any(_is_alike(earlier, call) for earlier in failed) else ""
+    if any(_is_alike(earlier, call) for earlier in failed):
+        return _AFTER_FAILURE
+    return UNREAD if list_unread_for_call(agent, call, turn) else ""
+
+
+def list_unread_for_call(agent: LocalPeer, call: Call, turn: TurnRecord) -> list[Cause]:
+    """Return the messages and mails that keep every rule from covering a turn's new call."""
+    return list_corrections(agent, call, turn, find_first_failure(agent, turn))
+
+
+def _is_of_other_part(agent: LocalPeer, earlier: StoredCall, turn: TurnRecord) -> bool:
+    """Return whether a call of a turn's journal belongs to another part of a split batch."""
+    other = agent.home[TurnStore].find_turn(earlier.turn_id)
+    return other is not None and other.request_id != turn.request_id
 
 
 def _is_alike(earlier: StoredCall, call: Call) -> bool:

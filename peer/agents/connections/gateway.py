@@ -11,7 +11,7 @@ import hmac
 import json
 import os
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from multiprocessing.connection import Client, Listener
@@ -95,9 +95,9 @@ class Gateway:
                 acceptor.join(_REQUEST_TIMEOUT_S)
                 self._stop_workers()
 
-    def begin_attempt(self, session: str) -> None:
-        """Start an engine's run, in the conversation with an id, or with "" in a new one."""
-        self.attempt = Attempt(self.attempt.turn_id, session, self.attempt.folder)
+    def begin_attempt(self, session: str, steer: Callable[[Collection[str]], bool] | None) -> None:
+        """Start an engine's run. The arguments are those of its `Attempt`."""
+        self.attempt = Attempt(self.attempt.turn_id, session, self.attempt.folder, steer=steer)
 
     def record_result(self, session: str, text: str) -> None:
         """Note the calls whose results are part of a text in an engine's conversation."""

@@ -6,9 +6,11 @@ functions that change a call require a transaction.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 
 from peer.agents.connections.mail.store import MailStore, derive_mail_id
+from peer.agents.connections.mail.tools import list_addresses
 from peer.agents.connections.permissions import (
     find_connection,
     format_target,
@@ -27,10 +29,11 @@ from peer.agents.connections.store import (
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
 from peer.agents.definition.rules import hash_rule
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.turns.outcomes import continue_requests
 from peer.agents.turns.states import TRANSITIONS, apply_event
-from peer.agents.turns.store import Cause, TurnStore
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.agents.turns.unread import list_unread
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
@@ -46,6 +49,7 @@ MAX_RETRY_DELAY_MS = 30_000
 MAX_OUTBOX_DELAY_MS = 15 * 60_000  # Between the attempts to send a mail.
 RETRY_PERIOD_MS = HOUR_MS  # A service remembers an `Idempotency-Key` only for some time.
 INTERRUPTED = "its process ended before the reply came"
+UNREAD = "a further message or mail had come that may correct it, and its turn had not read that"
 MAX_JOURNAL_CHARS = 2_000
 MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
 _MAX_REFUSAL_CHARS = 400  # Of a reply that is no result.
@@ -206,12 +210,37 @@ def hold_again(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
     return save_call(agent, held._replace(is_approved=False, is_announced=False, approved_until=0))
 
 
-def has_lost_rule(agent: LocalPeer, call: StoredCall) -> bool:
-    """Return whether only a rule has permitted a call, and that is revoked or edited (CALL-36)."""
-    if not call.rule_hash or call.decided_by:
-        return False
+def explain_lost_rule(agent: LocalPeer, call: StoredCall) -> str:
+    """Return why a rule no longer covers a waiting call that it has permitted, or "" (CALL-36)."""
+    if not call.is_unasked:
+        return ""
     connection = find_connection(agent, call.connection)
-    return connection is None or call.rule_hash not in map(hash_rule, connection.allow)
+    if connection is None or call.rule_hash not in map(hash_rule, connection.allow):
+        return "its rule is revoked or changed"
+    # No turn can withdraw such a call, so reading a correction would not be enough.
+    entries = agent.home[JournalStore].list_entries(call.journal_id)
+    is_steered = any(entry.kind == STEERING and entry.id > call.entry_id for entry in entries)
+    turn = agent.home[TurnStore].find_turn(call.turn_id)
+    is_corrected = is_steered or (turn and list_corrections(agent, call.call, turn, turn.id))
+    return UNREAD if is_corrected else ""
+
+
+def list_corrections(
+    agent: LocalPeer, call: Call, turn: TurnRecord, after_turn_id: int
+) -> list[Cause]:
+    """Return the result of `list_unread`, except the mails that MAIL-5 shows a mail's approver."""
+    unread = list_unread(agent, turn, after_turn_id)
+    connection = find_connection(agent, call.connection) if unread else None
+    if not (connection and connection.imap and call.method in SENDING_TOOLS):
+        return unread
+    recipients = list_addresses(json.loads(call.data), "to", "cc")
+    mails = agent.home[MailStore].load_by_run([cause.subject for cause in unread])
+    in_thread = {
+        subject
+        for subject, mail in mails.items()
+        if mail.stored_at >= turn.started_at and not mail.participants.isdisjoint(recipients)
+    }
+    return [cause for cause in unread if cause.subject not in in_thread]
 
 
 def reset_problems(home: Home) -> None:
@@ -229,7 +258,7 @@ def may_retry(agent: LocalPeer, call: StoredCall) -> bool:
     connection = find_connection(agent, call.connection)
     is_recent = call.sent_at > 0 and 0 <= agent.clock.wall_ms() - call.sent_at < RETRY_PERIOD_MS
     is_safe = connection is not None and connection.idempotent and is_recent
-    return is_safe and not (has_lost_rule(agent, call) or find_withdrawal_reason(agent, call))
+    return is_safe and not (explain_lost_rule(agent, call) or find_withdrawal_reason(agent, call))
 
 
 def find_withdrawal_reason(agent: LocalPeer, call: StoredCall) -> str:
@@ -308,6 +337,8 @@ def update_calls(agent: LocalPeer) -> None:
             continue  # The owner must hear of it even if it is obsolete.
         elif reason := obsolete.get(call.id):
             save_call(agent, call._replace(state="withdrawn", reason=reason))
+        elif call.is_queued and (reason := explain_lost_rule(agent, call)):
+            hold_again(agent, call, f"it was NOT sent, because {reason}")
 
 
 def may_send(agent: LocalPeer) -> bool:

@@ -142,6 +142,11 @@ class StoredCall(NamedTuple):
         return "refused" if self.state == "failed" else "denied"
 
     @property
+    def is_unasked(self) -> bool:
+        """Whether only a rule has permitted it."""
+        return bool(self.rule_hash) and not self.decided_by
+
+    @property
     def is_retrying(self) -> bool:
         """Whether its outcome is unknown, and the host is to send it again unasked."""
         return self.state == "approved" and self.sent_at > 0

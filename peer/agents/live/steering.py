@@ -1,4 +1,4 @@
-"""Add the owner's chat messages to a running turn (CAUSE-30, CAUSE-31).
+"""Add the requester's replies and chat lines to a running turn (CAUSE-30, CAUSE-31).
 
 A message is *offered* to the engine while it stays an ordinary pending cause. Only when the engine
 reports that its model gets the text does the message become an input of the turn. One that comes
@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from itertools import filterfalse
+from threading import Condition
 
 from peer.agents.briefing.builder import load_messages
 from peer.agents.briefing.prompt import format_steering
@@ -22,7 +23,8 @@ from peer.agents.replication.machines import list_other_machines
 from peer.agents.turns import causes
 from peer.agents.turns.requests import move_input
 from peer.agents.turns.states import apply_event
-from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.agents.turns.store import Cause, Request, TurnRecord, TurnStore
+from peer.agents.turns.unread import is_chat_line, is_from_requester
 from peer.bus.mail.sender import load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -33,30 +35,45 @@ from soma_protocol import canonical, limits
 from soma_protocol.page import ALL
 
 _CLOSED_FILE = "steering.closed"  # In a turn's directory, while its engine reads no input.
+_OFFER_TIMEOUT_S = 5  # A supervisor offers twice a second.
 
 
 def is_steerable(agent: LocalPeer, turn: TurnRecord, folder: str) -> bool:
-    """Return whether a chat message would reach a running turn.
+    """Return whether a chat line of the owner would reach a running turn.
 
     Args:
         agent: The agent.
         turn: Its running turn.
         folder: The turn's private directory.
     """
+    request = _find_open_request(agent, turn, folder)
+    if request is None or not (request.is_by_owner or not request.requester):
+        return False
+    return _is_read_in_person(agent, turn, request)
+
+
+def _find_open_request(agent: LocalPeer, turn: TurnRecord, folder: str) -> Request | None:
+    """Return the request of a running turn, or None if no message can steer that turn."""
     if not load_agent_config(agent.home).engines or _count_free_places(agent, turn) <= 0:
-        return False
-    if os.path.exists(os.path.join(folder, _CLOSED_FILE)):
-        return False
+        return None
+    if turn.is_restricted or os.path.exists(os.path.join(folder, _CLOSED_FILE)):
+        return None
     # An outsider's text would get the owner's words, and the rights of the owner's request.
     if agent.home[TurnStore].select_event_requests([turn.request_id]):
-        return False
-    # The final text may repeat the owner's words, so nobody else may be waiting for it.
+        return None
+    return agent.home[TurnStore].find_request(turn.request_id)
+
+
+def _is_read_in_person(agent: LocalPeer, turn: TurnRecord, request: Request) -> bool:
+    """Return whether only the requester gets the final text, which may repeat a chat line."""
     reader = find_reader(agent, _list_inputs(agent, turn))
     if reader is None:
         return False
-    if reader.request is None:
+    if reader.request is not None:
+        return _is_personal(agent, request, reader.request)
+    if request.is_by_owner or not request.requester:
         return _is_own_machine(agent, reader.address)
-    return _is_private_request(agent, reader.request)
+    return reader.address == request.requester
 
 
 def _count_free_places(agent: LocalPeer, turn: TurnRecord) -> int:
@@ -73,33 +90,46 @@ def _is_own_machine(agent: LocalPeer, address: str) -> bool:
     return agent.short_name(address) in (host, *(each.name for each in list_other_machines(agent)))
 
 
-def _is_private_request(agent: LocalPeer, message: StoredMessage) -> bool:
-    """Return whether the owner wrote a message in person, and only to the agent."""
+def _is_personal(agent: LocalPeer, request: Request, message: StoredMessage) -> bool:
+    """Return whether the requester wrote a message in person, and only to the agent."""
     head = load_readable_head(message)
     return (
         head is not None
-        and head.is_by_user
+        and bool(head.is_by_user or head.from_person)
         and message.audience != ALL
         and not canonical.decode(message.data)["body"].get("asker")
-        and _is_own_machine(agent, message.author)
-        and is_from_owner(agent, message)
-        and bool(find_allowed_ids(agent, Action.WAKE, [message]))
+        and is_from_requester(agent, request, message)
+        # A machine that the owner shares with a colleague shows the answer to both.
+        and (_is_own_machine(agent, message.author) or not is_from_owner(agent, message))
     )
 
 
-def _list_chat_causes(agent: LocalPeer) -> list[Cause]:
-    """Return the owner's chat messages that no turn has had, oldest first."""
+def _list_steering_causes(agent: LocalPeer, folder: str) -> list[Cause]:
+    """Return the messages that may steer the running turn, oldest first."""
+    store = agent.home[TurnStore]
+    waiting = [cause for cause in store.list_causes("pending") if cause.journal_id is None]
+    turn = store.get_running_turn() if waiting else None
+    if turn is None or (request := _find_open_request(agent, turn, folder)) is None:
+        return []
+
+    def may_steer(cause: Cause, message: StoredMessage) -> bool:
+        if cause.request_id == request.id:
+            return True
+        # A reply to another request has a turn of its own.
+        is_line = cause.request_id == cause.subject and is_chat_line(message)
+        is_personal = is_line and _is_personal(agent, request, message)
+        return is_personal and _is_read_in_person(agent, turn, request)
+
     return [
         cause
-        for cause in agent.home[TurnStore].list_causes("pending")
-        if cause.journal_id is None and (message := causes.find_cause_message(agent, cause))
-        if message.kind == "question" and canonical.decode(message.data)["body"].get("is_chat")
-        if _is_private_request(agent, message)
-    ]
+        for cause in waiting
+        if (message := causes.find_cause_message(agent, cause)) and may_steer(cause, message)
+        if find_allowed_ids(agent, Action.WAKE, [message])
+    ][: _count_free_places(agent, turn)]
 
 
 class Steering:
-    """The chat messages of one running turn, across its engines and their processes.
+    """The new messages of one running turn, across its engines and their processes.
 
     Attributes:
         accepted: The texts of those that have become its inputs.
@@ -118,6 +148,9 @@ class Steering:
         self._folder = folder
         self._inputs = inputs
         self._offered: dict[str, str] = {}  # The text for the model, by the message's id.
+        self._taken_ids: set[str] = set()  # Of the offered and the accepted messages.
+        self._offer_count = 0
+        self._has_offered = Condition()
 
     def begin_process(self) -> None:
         """Accept all waiting messages. The caller puts `accepted` into the process's prompt."""
@@ -132,21 +165,37 @@ class Steering:
 
     def offer(self) -> str:
         """Return the new messages as a text for the model, or ""."""
-        agent = self._agent
-        waiting = [each for each in _list_chat_causes(agent) if each.subject not in self._offered]
-        turn = agent.home[TurnStore].get_running_turn() if waiting else None
-        if turn is None or not is_steerable(agent, turn, self._folder):
+        with self._has_offered:
+            text = self._offer_new_messages()
+            self._offer_count += 1
+            self._has_offered.notify_all()
+        return text
+
+    def await_offer(self, ids: Collection[str]) -> bool:
+        """Wait for the next `offer` of another thread, and return whether some messages are taken.
+
+        A call is then answered only after its engine has been handed the messages.
+        """
+        with self._has_offered:
+            count = self._offer_count
+            self._has_offered.wait_for(
+                lambda: self._offer_count > count or self._taken_ids.issuperset(ids),
+                _OFFER_TIMEOUT_S,
+            )
+            return self._taken_ids.issuperset(ids)
+
+    def _offer_new_messages(self) -> str:
+        waiting = _list_steering_causes(self._agent, self._folder)
+        if not (waiting := [each for each in waiting if each.subject not in self._offered]):
             return ""
-        # A reply to another request has a turn of its own.
-        waiting = [each for each in waiting if each.request_id in (each.subject, turn.request_id)]
-        waiting = waiting[: max(_count_free_places(agent, turn) - len(self._offered), 0)]
         try:
-            messages = load_messages(agent, waiting, self._inputs)
+            messages = load_messages(self._agent, waiting, self._inputs)
         except OSError:  # Their files cannot be saved now.
             self.close()
             return ""
         texts = {message.id: format_steering(message) for message in messages}
         self._offered |= texts
+        self._taken_ids.update(texts)
         return "\n\n".join(texts.values())
 
     def confirm(self, echo: str) -> bool:

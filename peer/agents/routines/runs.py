@@ -230,13 +230,13 @@ def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str) -> tuple[str, li
         advice = " The tool `read` gets them again." if run.trigger == "mail" else ""
         return f"{text}\n[The copies of these files are lost.{advice}]", []
     if run.folder:
-        walk = os.walk(shutil.copytree(folder, os.path.join(inputs, run.routine)))
+        walk = os.walk(shutil.copytree(folder, _choose_path(inputs, run.routine)))
         return text, sorted(os.path.join(path, name) for path, _, names in walk for name in names)
     decoded = decode_bytes(data)
     content = decoded.text.encode()
     if not (decoded.is_binary or decoded.remark) and len(content) <= MAX_TEXT_BYTES:
         return decoded.text, []
-    path = os.path.join(inputs, _DATA_FILE)
+    path = _choose_path(inputs, _DATA_FILE)
     write_private(path, data)
     if decoded.is_binary:
         return "[The data is not text. It is in the attached file.]", [path]
@@ -244,3 +244,9 @@ def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str) -> tuple[str, li
     if len(content) > MAX_TEXT_BYTES:
         text += "\n[This is only the start. The attached file has all of it.]"
     return text, [path]
+
+
+def _choose_path(folder: str, name: str) -> str:
+    """Return an unused path for a name, because one turn can have several mails of a thread."""
+    paths = (os.path.join(folder, f"{name}-{number}".removesuffix("-1")) for number in count(1))
+    return next(path for path in paths if not os.path.lexists(path))

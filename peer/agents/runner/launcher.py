@@ -106,8 +106,8 @@ def update_agent(peer: LocalPeer) -> None:
                 from peer.agents.connections.doubt import redate_doubt
 
                 redate_doubt(peer)
-            call_states.update_calls(peer)
             collect_causes(peer)
+            call_states.update_calls(peer)
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)

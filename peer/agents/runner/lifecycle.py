@@ -1,19 +1,23 @@
 """Begin and end turns, and apply the results to their causes.
 
-- A turn serves one question, one routine or one batch of a sender's notes (CAUSE-2).
+- A turn serves one request, and a new one gets all of its waiting input. A sender's notes that wait
+  together become one request (CAUSE-2).
 - A success handles its inputs, or lets them wait for the outcomes of what it has asked. It
   commits together with the message that carries its final text.
-- A failure repeats the inputs one at a time, and sets one aside after `MAX_FAILURES` (CAUSE-3).
-  A turn that is stopped, or whose runner is unavailable, uses up no retry.
+- A failure repeats the inputs, and sets them aside after `MAX_FAILURES` (CAUSE-3). A batch that has
+  made no call is split for its last attempt. A turn that is stopped, or whose runner is
+  unavailable, uses up no retry.
 - A restricted turn comes last, and ends its cause whatever its result (CAUSE-142).
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import suppress
 from functools import partial
 
 from peer.agents.connections.mail.store import MailStore
+from peer.agents.connections.store import CallStore
 from peer.agents.final_text import (
     extract_linked_answer,
     find_reader,
@@ -31,11 +35,12 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.turns import causes, linked, outcomes
 from peer.agents.turns.cancellation import drop_outcomes
 from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_causes
-from peer.agents.turns.requests import move_input, open_request, sort_queue
+from peer.agents.turns.requests import find_replied_request, move_input, open_request, sort_queue
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
+from peer.agents.turns.unread import is_mail_run
 from peer.bus.mail.send import send_items
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import get_agent_directory
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector, mask_secrets
@@ -117,29 +122,46 @@ def _select_inputs(peer: LocalPeer) -> list[Cause]:
             # A message that has steered a continuation is new, but is repeated with it.
             if cause.is_served == first.is_served or cause.turn_id == first.turn_id
         ]
-    batch = [first]
-    if key := _get_batch_key(peer, first):
-        fresh = [cause for cause in due if cause.journal_id is None]
-        batch = [cause for cause in fresh if _get_batch_key(peer, cause) == key]
+    batch = _select_batch(peer, first, [cause for cause in due if cause.journal_id is None])
     passive = causes.drop_stale_causes(peer, peer.home[TurnStore].list_causes("passive"))
     selected: list[Cause] = []
     size = 0
     for cause in [*batch, *passive]:
-        message = causes.find_cause_message(peer, cause)
-        size += len(message.data) if message else 0
+        size += _measure_input(peer, cause)
         if selected and (size > MAX_MESSAGE_BYTES_PER_TURN or len(selected) >= MAX_CAUSES_PER_TURN):
             break
         selected.append(cause)
     return selected
 
 
-def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[str, int, str] | None:
-    """Return what the notes of one batch have in common, or None for any other input."""
+def _select_batch(peer: LocalPeer, first: Cause, fresh: list[Cause]) -> list[Cause]:
+    """Return the new inputs of the first one's request, and then the notes that join it."""
+    own = [cause for cause in fresh if cause == first or cause.request_id == first.request_id != ""]
+    # Each reminder has a result of its own.
+    reminders = [cause for cause in own if cause.routine and not is_mail_run(peer, cause)]
+    batch = [cause for cause in own if cause not in reminders[1:]]
+    if key := _get_batch_key(peer, first):
+        counts = Counter(cause.request_id for cause in peer.home[TurnStore].list_causes())
+        others = [cause for cause in fresh if cause not in own and counts[cause.request_id] == 1]
+        batch += [cause for cause in others if _get_batch_key(peer, cause) == key]
+    return batch
+
+
+def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[str, int] | None:
+    """Return the sender and the priority of a note that starts a request, or else None."""
     message = causes.find_cause_message(peer, cause)
     request = peer.home[TurnStore].find_request(cause.request_id)
-    if message is None or request is None or message.kind == "question":
+    if message is None or request is None or message.kind == "question" or request.id != message.id:
         return None
-    return message.sender, request.priority, "" if request.id == message.id else request.id
+    return message.sender, request.priority
+
+
+def _measure_input(peer: LocalPeer, cause: Cause) -> int:
+    """Return the size of a message or a mail in bytes, or 0 for any other input."""
+    if message := causes.find_cause_message(peer, cause):
+        return len(message.data)
+    run = peer.home[RoutineStore].find_run(cause.subject) if cause.routine else None
+    return len(run.data or b"") if run and run.trigger == "mail" else 0
 
 
 def _select_outcomes(peer: LocalPeer, cause: Cause) -> list[Cause]:
@@ -294,28 +316,38 @@ def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> N
             drop_outcomes(peer, turn.journal_id)
         if not (result.is_stopped or result.is_unavailable):
             inputs = _list_inputs(peer, turn)
-            steered_ids = peer.home[JournalStore].list_steered(turn.journal_id)
-            is_corrected = any(
-                cause.subject in steered_ids or (position and _is_question(peer, cause))
-                for position, cause in enumerate(inputs)
-            )
+            is_split = _may_split(peer, turn, inputs)
             for position, cause in enumerate(inputs):
-                # The inputs of a continuation stay together, because they share its outcomes.
-                # Nor may an input be repeated without its correction.
-                is_isolated = not (cause.is_served or is_corrected)
-                failed = cause._replace(
-                    failures=cause.failures + 1, is_isolated=is_isolated, due_at=due_at
-                )
-                if is_isolated and position:  # This part of a batch becomes a request.
-                    failed = failed._replace(request_id="")
+                failed = cause._replace(failures=cause.failures + 1, due_at=due_at)
+                if is_split:  # Each further part becomes a request.
+                    request_id = "" if position else cause.request_id
+                    failed = failed._replace(is_isolated=True, request_id=request_id)
                 apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
         report_refusals(peer, turn.request_id)
         _record_end(peer, turn, result)
 
 
-def _is_question(peer: LocalPeer, cause: Cause) -> bool:
+def _may_split(peer: LocalPeer, turn: TurnRecord, inputs: list[Cause]) -> bool:
+    """Return whether the inputs of a failed turn are tried alone, since one may fail the others.
+
+    One note may correct another, so a single failure, which may be a kill, does not part them.
+    """
+    if turn.is_continuation or len(inputs) == 1 or not any(cause.failures for cause in inputs):
+        return False
+    if peer.home[CallStore].list_in_journal(turn.journal_id):
+        return False
+    own = [cause for cause in inputs if _belongs_to_request(peer, cause, turn.request_id)]
+    return own in ([], inputs[:1])
+
+
+def _belongs_to_request(peer: LocalPeer, cause: Cause, request_id: str) -> bool:
+    """Return whether an input is more than a note that has waited at the same time."""
     message = causes.find_cause_message(peer, cause)
-    return message is not None and message.kind == "question"
+    head = load_readable_head(message) if message else None
+    if message is None or head is None or message.kind == "question":
+        return True
+    replied = find_replied_request(peer, message, head.re)
+    return replied is not None and replied.id == request_id
 
 
 def report_stopped_requests(peer: LocalPeer) -> None:

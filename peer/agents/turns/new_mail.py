@@ -35,14 +35,15 @@ class _SentStore(Store):
         )
         return [(int(row[0]), str(row[1])) for row in rows]
 
-    def list_unreceived_notes(self, address: str) -> list[int]:
-        """Return the row ids of the own notes to a peer that have no receipt."""
+    def list_unreceived(self, address: str, kind: str) -> list[int]:
+        """Return the row ids of the own items of a kind to a peer that have no receipt."""
         rows = self._db.read(
-            "SELECT row_id FROM item WHERE state = 'waiting' AND audience = ?1 AND kind = 'note'"
+            "SELECT row_id FROM item WHERE state = 'waiting' AND audience = ?1 AND +kind = ?2"
             " UNION SELECT item.row_id FROM outgoing_page AS page CROSS JOIN item"
             " USING (epoch, audience, seq) WHERE page.acknowledged_at IS NULL"
-            " AND page.audience = ?1 AND is_local = 1 AND kind = 'note' AND +item.state = 'paged'",
+            " AND page.audience = ?1 AND is_local = 1 AND +kind = ?2 AND +item.state = 'paged'",
             address,
+            kind,
         )
         return [int(row[0]) for row in rows]
 
@@ -68,7 +69,7 @@ def list_new_mail(
     home = sender.home
     asked = home[_SentStore].list_asked_row_ids(address, MAX_NEW_MESSAGES)
     new = list(takewhile(lambda row: not is_stored(row[1]), asked))
-    unreceived = home[_SentStore].list_unreceived_notes(address)
+    unreceived = home[_SentStore].list_unreceived(address, "note")
     notes = [
         message
         for message in home.messages.get_by_row_ids(unreceived[-MAX_NEW_MESSAGES:])
@@ -81,6 +82,21 @@ def list_new_mail(
         if message.has_content and not (message.auto or has_assignment(home.db, message.id))
     ]
     return messages, len(new) == MAX_NEW_MESSAGES
+
+
+def list_undelivered(host: LocalPeer, agent: LocalPeer) -> list[StoredMessage]:
+    """Return a host's messages that need an agent's attention, and that the agent lacks."""
+    row_ids = [
+        row_id
+        for kind in ("note", "question", "answer")
+        for row_id in host.home[_SentStore].list_unreceived(agent.address, kind)[-MAX_NEW_MESSAGES:]
+    ]
+    return [
+        message
+        for message in host.home.messages.get_by_row_ids(row_ids)
+        if (head := load_readable_head(message)) and not is_passive(message, head)
+        if not agent.home.messages.get_many([message.id])
+    ]
 
 
 def find_joined_id(message: StoredMessage, agent: LocalPeer) -> str:

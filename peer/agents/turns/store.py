@@ -326,6 +326,11 @@ class TurnStore(Store):
         rows = self._db.read(f"{_SELECT_CAUSE} WHERE journal_id = ? ORDER BY row_id", journal_id)
         return [Cause(*row) for row in rows]
 
+    def list_later_causes(self, turn_id: int) -> list[Cause]:
+        """Return the causes of the journals that began after a turn, in any state."""
+        rows = self._db.read(f"{_SELECT_CAUSE} WHERE journal_id > ?", turn_id)
+        return [Cause(*row) for row in rows]
+
     def count_open_requests(self) -> int:
         """Count the requests that are neither done nor cancelled."""
         return int(self._db.read_cached(f"SELECT count(*) FROM ({OPEN_REQUEST_IDS})")[0][0])

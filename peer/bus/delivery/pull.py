@@ -68,7 +68,7 @@ def pull_outbox(
     except ShareError as error:
         report.problems.append(f"{folder}: {error}")
         return False
-    unread = _filter_unread(peer, author, audience, names)
+    unread = filter_unread(peer, author, audience, names)
     batches, should_report_damage = _plan_reads(peer, author, audience, unread)
     reads = 0
     complete = True
@@ -230,9 +230,10 @@ def _read_page(
     return result
 
 
-def _filter_unread(
+def filter_unread(
     peer: LocalPeer, author: str, audience: str, names: list[PageName]
 ) -> list[PageName]:
+    """Return those of an author's pages for an audience that were never stored."""
     positions = [(name.epoch8, name.seq) for name in names]
     received = peer.home.received.filter_received(peer.full_address(author), audience, positions)
     return [name for name in names if (name.epoch8, name.seq) not in received]

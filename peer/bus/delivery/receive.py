@@ -95,6 +95,13 @@ def read_outboxes(
     if not get_worker_pool(peer.name):  # A pool worker lacks the key to the feeds.
         _read_feeds(peer, authorization, report)
         _read_departed_feeds(peer, authorization, report)
+    return store_pending_pages(peer, authorization, report, pending)
+
+
+def store_pending_pages(
+    peer: LocalPeer, authorization: Authorization, report: TickReport, pending: list[PendingPage]
+) -> list[PageName]:
+    """Fetch some pages' attachments, store the complete pages, and return their inbox files."""
     return [
         message.page_file.name
         for message in download_attachments(peer, pending, report)

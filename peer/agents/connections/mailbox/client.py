@@ -10,6 +10,7 @@ from typing import cast
 
 from peer.agents.connections.approvals import clear_problem
 from peer.agents.connections.calls import ConnectionClient
+from peer.agents.connections.fetching import fetch_from_requester
 from peer.agents.connections.kept_servers import find_request_id
 from peer.agents.connections.mail.holds import (
     address_call,
@@ -25,6 +26,7 @@ from peer.agents.connections.matching import Verdict
 from peer.agents.connections.states import (
     MAX_OUTBOX_DELAY_MS,
     MAX_RETRY_DELAY_MS,
+    explain_lost_rule,
     hold_again,
     mark_unknown,
     queue_mail,
@@ -44,6 +46,13 @@ class MailboxClient(ConnectionClient):
 
     def _normalize(self, call: Call) -> Call:
         return address_call(self._agent, self._connection, super()._normalize(call))
+
+    def _fetch_input(self, call: Call, request_id: str) -> str:
+        if (
+            call.method in SENDING_TOOLS
+        ):  # `_check_thread` polls, and lets the mail wait if it fails.
+            return fetch_from_requester(self._agent, request_id)
+        return super()._fetch_input(call, request_id)
 
     def _match_rules(self, call: Call, turn: TurnRecord) -> Verdict:
         verdict = super()._match_rules(call, turn)
@@ -76,10 +85,11 @@ class MailboxClient(ConnectionClient):
                 return self._record_reply(agent.home[CallStore].find(call.id) or call, reported)
         with agent.home.transaction():
             if not (mails := list_unseen_mails(agent, call)):
-                # The owner may have removed a form while the mail waited for its server.
-                is_unasked = call.rule_hash and not call.decided_by
-                if is_unasked and (
-                    reason := explain_redirection(agent, self._connection, call.call, request_id)
+                # The poll may have found other mail of the request, and the owner may have removed
+                # a form while this one waited for its server.
+                if call.is_unasked and (
+                    reason := explain_lost_rule(agent, call)
+                    or explain_redirection(agent, self._connection, call.call, request_id)
                 ):
                     return hold_again(agent, call, f"it was NOT sent, because {reason}")
                 return None

@@ -75,12 +75,14 @@ class MailTransport:
 
     def refresh_threads(self, call: Call, request_id: str) -> None:
         """Store the newest mails before one is sent, or raise `NotSentError`."""
-        agent, connection = self._agent, self._connection
-        if call.method not in SENDING_TOOLS:
-            return
         answered = self._store.find(json.loads(call.data).get("id", ""))
         mails = self._store.list_of_request(request_id)
         mails += self._store.list_thread(answered.thread) if answered else ()
+        self.poll_threads(mails)
+
+    def poll_threads(self, mails: Sequence[StoredMail]) -> None:
+        """Store the answers to some mails, even during a flood, or raise `NotSentError`."""
+        agent, connection = self._agent, self._connection
         thread_ids = {mail.message_id for mail in mails}
         self._close_session()
         session = self._fresh_session = self._open_session()

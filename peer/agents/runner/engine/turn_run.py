@@ -173,7 +173,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             self._turn.steering.close()
 
     def take_notes(self, *, is_live: bool) -> str:
-        """Return the owner's new chat messages."""
+        """Return the requester's new messages."""
         return self._turn.steering.offer()
 
     def _follow_steering(self, event: EngineEvent) -> None:
@@ -261,7 +261,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         turn = self._turn
         self._journal = ToolJournal(turn, self.engine)
         if turn.gateway is not None:
-            turn.gateway.begin_attempt(request.session if request.resumed else "")
+            steer = turn.steering.await_offer if self.engine.accepts_live_input else None
+            turn.gateway.begin_attempt(request.session if request.resumed else "", steer)
         conversations.expect_outside_files(self._directory, self.engine.list_session_files(request))
         self._cleanup.callback(conversations.collect_outside_files, turn.peer)
         # The agent keeps the records of its processes, because its tick ends a dead turn.
@@ -306,7 +307,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         if event.error and self.micro_usd + self.charge >= self._budget_micro_usd:
             return BUDGET_SPENT
         if self._owes_answer and not event.error:
-            return replace(event, error="it ended without answering its owner's latest message")
+            return replace(event, error="it ended without answering its requester's latest message")
         if self._is_steered:
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         # A model may take the text beside its last call for its answer, and then say nothing.
