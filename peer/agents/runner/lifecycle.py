@@ -147,13 +147,13 @@ def _select_batch(peer: LocalPeer, first: Cause, fresh: list[Cause]) -> list[Cau
     return batch
 
 
-def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[str, int] | None:
-    """Return the sender and the priority of a note that starts a request, or else None."""
+def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[object, ...] | None:
+    """Return the traits that the notes of one batch share, or None for any other input."""
     message = causes.find_cause_message(peer, cause)
     request = peer.home[TurnStore].find_request(cause.request_id)
     if message is None or request is None or message.kind == "question" or request.id != message.id:
         return None
-    return message.sender, request.priority
+    return message.sender, request.priority, request.origin, request.is_confined
 
 
 def _measure_input(peer: LocalPeer, cause: Cause) -> int:

@@ -25,6 +25,7 @@ from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import restrict_to_approver
 from soma_protocol.messages import Question
 from soma_protocol.records import replace
+from tests.support.agents.office import SANDBOXED, Office, configure_agent
 from tests.support.agents.till import SHOP
 from tests.support.turns import OWNER, AcceptingService, Team
 
@@ -92,6 +93,30 @@ def test_message_waits_unless_the_owner_is_both_writer_and_reader(
     assert (describe_delivery(team[OWNER], "clerk") == "steers") == (asker == OWNER)
     lifecycle.end_turn(team["clerk"], 1, TurnResult(text="1042."))
     assert lifecycle.may_begin_turn(team["clerk"])
+
+
+@pytest.mark.parametrize(
+    ("requester", "writer", "is_reply", "steers"),
+    [
+        ("kay", "desk", True, True),
+        ("ben", "ben", True, True),
+        ("ben", "ben", False, True),
+        ("ben", "kay", False, False),
+        ("kay", "ben", False, False),
+    ],
+)
+def test_reply_or_chat_line_steers_only_a_turn_that_serves_its_writer(
+    office: Office, tmp_path: Path, requester: str, writer: str, is_reply: bool, steers: bool
+) -> None:
+    """CAUSE-30."""
+    configure_agent(office.agent, **SANDBOXED)
+    first = office.receive(requester, Question(text="Refund order 7."))
+    office.begin_turn()
+    if is_reply:
+        office.receive(writer, "Stop.", re=first)
+    else:
+        office.receive(writer, Question(text="Stop.", is_chat=True))
+    assert ("Stop." in Steering(office.agent, str(tmp_path), str(tmp_path)).offer()) == steers
 
 
 @pytest.mark.parametrize("is_routine", [False, True])
