@@ -198,7 +198,7 @@ class Turn[PeerT]:
 
         A later turn continues this one with the answers to all of its questions. The `re` of an
         answer is this id. `attachments` is as in `send`. A question to `all` can have `topics`, and
-        has the same readers as an insight.
+        every member can read it.
 
         A squad's name asks one of its members. A question waits until the one with the id `after`
         is done. One that `is_offer` goes to the first of a squad, or of all, that claims it. It
@@ -410,7 +410,8 @@ class Turn[PeerT]:
     ) -> str:
         """Publish an insight with a confidence from 0 to 1, and return its id.
 
-        `briefing.audience` names its readers. The topic `local` keeps it in the agent's team.
+        `briefing.audience` names its readers: only the owner's peers, if any of the owner's agents
+        has a connection or a folder. The topic `local` keeps it from being exported.
 
         Args:
             text: One fact or lesson.

@@ -123,12 +123,22 @@ def list_named_people(home: Home) -> list[str]:
 
 
 def list_waiting_senders(home: Home) -> set[str]:
-    """Return the full addresses of the authors and askers of an agent's unhandled messages."""
+    """Return the full addresses of the authors and askers of the request that an agent serves.
+
+    Between turns, they are those of all of its unhandled messages. Notices and broadcast notes
+    get no reply, and do not count.
+    """
     rows = home.db.read(
         "SELECT author, CASE item.kind WHEN 'question'"
-        " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END"
-        " FROM turn_cause JOIN item ON item.id = subject"
-        " WHERE turn_cause.state NOT IN ('handled', 'dropped') AND turn_cause.kind <> 'linked'"
+        " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END FROM item"
+        " WHERE (kind = 'question' OR NOT (auto OR audience = 'all')) AND id IN ("
+        " WITH running AS (SELECT id, request_id FROM turn"
+        " WHERE id = (SELECT max(id) FROM turn) AND outcome = 'running')"
+        " SELECT subject FROM turn_cause JOIN running USING (request_id)"
+        " WHERE parent_turn IS NULL AND kind <> 'linked' AND request_id <> ''"
+        " UNION ALL SELECT subject FROM turn_cause"
+        " WHERE state NOT IN ('handled', 'dropped') AND kind <> 'linked' AND (NOT EXISTS"
+        " (SELECT 1 FROM running) OR (parent_turn IS NULL AND turn_id = (SELECT id FROM running))))"
     )
     return {address for row in rows for address in row if isinstance(address, str)}
 

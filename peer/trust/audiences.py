@@ -1,8 +1,9 @@
 """Decide which peers may read a restricted item (READER-2).
 
-The lessons of sessions and tasks, imported notes, and the opinions on them are *restricted*: they
-never enter a feed. Their readers are the machines of one user, the owner, with their agents, and
-the members of the squads with which that user shares the lessons of the item's repository.
+The lessons of sessions and tasks, imported notes, the insights of agents with private input, and
+the opinions on them are *restricted*: they never enter a feed. Their readers are the machines of
+one user, the owner, with their agents, and the members of the squads with which that user shares
+the lessons of the item's repository.
 
 The decision to share is a restricted item too, so every machine of the owner, and every member of
 the squad, comes to the same result. A peer that has not received it shares nothing.
@@ -72,6 +73,14 @@ def find_restriction(peer: LocalPeer, item_id: str) -> Restriction | None:
 
 def may_read_restricted(peer: LocalPeer, reader: str, restriction: Restriction) -> bool:
     """Return whether the peer with a full address is one of an item's readers."""
+    owner = get_authorization(peer).find_member(peer.short_name(restriction.owner))
+    # The owner's name may have passed to another user. Only a worker holds a lesson for a stranger.
+    is_in_doubt = owner is not None and owner.reuse_count > 0 and restriction.repository is None
+    readers = (reader, peer.address) if is_in_doubt else (reader,)
+    return all(_is_reader(peer, each, restriction) for each in readers)
+
+
+def _is_reader(peer: LocalPeer, reader: str, restriction: Restriction) -> bool:
     squads = set(list_reading_squads(peer, restriction))
     if is_owner_squad(peer, user := identify_user(peer, restriction.owner)):
         squads.add(user)  # A machine can belong to several users.

@@ -18,7 +18,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from peer.home.agent_facts import Guard, Right, is_agent_home
-from peer.home.storage import Home, open_home_in
+from peer.home.storage import Home, open_home_in, state_keys
 from peer.home.storage.paths import read_identity
 from peer.home.text import Row, one_line
 from peer.trust.governance.home_peers import find_home_peers
@@ -30,7 +30,7 @@ OUTLET_KIND = "outlet"
 RightLoader = Callable[[Home, Guard], list[Right]]
 _DIGEST_CHARS = 16
 _ANNOUNCED_CHARS = 100
-_UNANNOUNCED = {"": "connections or folders that it has yet to announce"}
+UNANNOUNCED = {"": "connections or folders that it has yet to announce"}
 
 
 class Decision(NamedTuple):
@@ -68,10 +68,19 @@ def announce_private_data(rights: Iterable[Right]) -> tuple[str, ...] | None:
     return entries or None
 
 
-def hash_private_data(rights: Iterable[Right]) -> str | None:
-    """Return the `ItemHead.private_data` of an author whose private data are some rights."""
+def hash_private_data(home: Home, rights: Iterable[Right]) -> str | None:
+    """Return the `ItemHead.private_data` of an author whose private data are some rights.
+
+    An agent that has only had private input signs the digest of an empty list (READER-6).
+    """
     ids = _index_private_data(rights)
-    return _hash_texts(ids) if ids else None
+    return _hash_texts(ids) if ids or home.state.has(state_keys.HAS_PRIVATE_INPUT) else None
+
+
+def _get_digest(fields: Row) -> str | None:
+    """Return an item's `private_data` if its author had connections or folders of its own."""
+    digest: str | None = fields.get("private_data")
+    return None if digest == _hash_texts(()) else digest
 
 
 class OutletFilter:
@@ -116,7 +125,7 @@ class OutletFilter:
 
     def _awaits_approval(self, fields: Row) -> bool:
         # An item may quote a connection that its author has lost since.
-        return self.needs_approval or (bool(fields.get("private_data")) and not self._is_approved)
+        return self.needs_approval or (bool(_get_digest(fields)) and not self._is_approved)
 
     @cached_property
     def teammates(self) -> list[Member]:
@@ -166,7 +175,7 @@ class OutletFilter:
                     return {id: right.describe() for id, right in rights.items()}
         neighbour = self._home.neighbours.all().get(member.name)
         if neighbour is None or not neighbour.agent:
-            return _UNANNOUNCED
+            return UNANNOUNCED
         entries = json.loads(neighbour.agent).get("private_data") or ()
         return {id: phrase for id, _, phrase in (entry.partition(" ") for entry in entries)}
 
@@ -192,7 +201,7 @@ class OutletFilter:
 
     def _precedes_heartbeat(self, fields: Row) -> bool:
         """Return whether an item's author had private data that is not announced here yet."""
-        if not (digest := fields.get("private_data")):
+        if not (digest := _get_digest(fields)):
             return False
         name = fields["author"].removesuffix(f"@{self._cluster}")
         if digest == _hash_texts(self.private_data.get(name, {})):

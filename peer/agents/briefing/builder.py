@@ -48,11 +48,12 @@ from peer.agents.turns.outcomes import SEARCH, SILENCE
 from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
 from peer.agents.workspace.store import list_current_proposals
-from peer.bus.mail.exports import name_readers
+from peer.bus.mail.restricted import name_insight_readers
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, format_timestamp, one_line, truncate
+from peer.knowledge.insights.visibility import filter_readable
 from peer.platform.encoding import decode_bytes
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
@@ -135,7 +136,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         messages=messages,
         open_questions=tuple(message for message in continued if message.kind == "question"),
         reader=peer.short_name(reader.recipient) if reader else "",
-        audience=name_readers(peer, is_exported=config.exports_insights),
+        audience=name_insight_readers(peer, is_exported=config.exports_insights),
         journal=journal,
         checklist=checklist,
         offers=keep_first("offers", _list_offers(peer) if is_scheduled else (), MAX_OFFERS),
@@ -607,6 +608,9 @@ def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Sent
     rows = []
     row_ids = peer.home[TurnStore].list_sent_row_ids(turn)[-MAX_ENTRIES:]
     for message in peer.home.messages.get_by_row_ids(row_ids):
+        node = peer.home.nodes.get(message.id) if message.is_restricted else None
+        if node and not filter_readable(peer, [node]):
+            continue
         is_question = message.kind == "question"
         replies = _keep_trusted(peer, causes.list_replies(peer, message)) if is_question else []
         rows.append(

@@ -382,8 +382,8 @@ class TurnBriefing(JsonModel):
             these are the answers.
         open_questions: In a continuation, the original question.
         reader: The name of the peer that gets the final text, or "" if that is only logged.
-        audience: A phrase that names the clusters that can read its insights and its questions to
-            all, unless they have the topic `local`.
+        audience: A phrase that names the readers of its insights, unless they have the topic
+            `local`. Every member reads its questions to all and its alerts.
         journal: The earlier turns that served the same request, oldest first.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         offers: In such a turn, the requests that the agent can claim, the most urgent first.

@@ -51,6 +51,7 @@ from peer.agents.workspace.store import ProposedChange
 from peer.bus.mail.exports import list_linked_clusters
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.text import Row, format_count, format_insight_age, format_usd, one_line, truncate
 from peer.home.untrusted import quote_request, quote_untrusted
 from peer.trust.policy import build_classifier
@@ -284,8 +285,13 @@ def _format_opening(
     if len(briefing.team) + briefing.omitted.get("team", 0) > 1:  # One of them is its owner.
         yield _TEAM_HINT
     yield from _explain_sharing(peer, briefing, config)
-    if config.exports_insights or not config.engines:  # The tools name their readers too.
+    is_private = peer.home.state.has(state_keys.HAS_PRIVATE_INPUT)
+    if is_private and not config.exports_insights:
+        yield f"Your insights are read by {briefing.audience}."
+    elif config.exports_insights or not config.engines:  # The tools name their readers too.
         yield _describe_audience(briefing, config)
+    if is_private:
+        yield "Every member, including guests, reads your alerts, questions and notes to all."
     yield from (line for hooks in list_hooks(TurnHooks) for line in hooks.list_grants(peer))
 
 

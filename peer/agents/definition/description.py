@@ -151,8 +151,8 @@ def _describe_linked_sharing(
     if config.exports_insights:
         readers = f"{', '.join(clusters)} and any further" if clusters else "any"
         yield (
-            f"let {readers} linked cluster read its insights and its questions to all, and let it "
-            "write to their members (--no-export changes that)"
+            f"let {readers} linked cluster and every guest read its insights and its questions to "
+            "all, and let it write to linked clusters (--no-export changes that)"
         )
         if previous and not has_exported:
             yield "keep what it has written without --export from linked clusters"

@@ -69,6 +69,7 @@ STATE_KEYS = (
     state_keys.AGENT_UNDOS,
     state_keys.APPROVAL_SALT,
     state_keys.HAS_LINKED_INPUT,
+    state_keys.HAS_PRIVATE_INPUT,
     state_keys.LAST_RESTRICTED_ROW_ID,
     state_keys.IS_HANDED_OVER,
     state_keys.DOUBT_UNTIL,

@@ -47,6 +47,7 @@ from peer.home.secrets import SecretDetector, mask_secrets
 from peer.home.storage import state_keys, statistics
 from peer.home.text import one_line, truncate
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.private_work import record_private_input
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
 from soma_protocol.messages import Note
@@ -70,6 +71,7 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
         if not may_begin_turn(peer) or not (inputs := _select_inputs(peer)):
             return None
         peer.home.state.delete(state_keys.EXPORT_AWAITS_TURN)
+        record_private_input(peer)
         first = inputs[0] = open_request(peer, inputs[0])
         given = [*inputs, *(_select_outcomes(peer, first) if first.is_served else ())]
         # A person's message starts a new chain, even if it shares the turn with an older one.

@@ -33,3 +33,10 @@ def has_new_holder(peer: LocalPeer, address: str) -> bool:
     if holder is None:
         return False
     return peer.home.state.get(state_keys.AGENT_HOLDER[address]) not in (None, holder)
+
+
+def is_name_reused(peer: LocalPeer, address: str) -> bool:
+    """Return whether any member's name has changed hands since the local peer last wrote to it."""
+    member = get_authorization(peer).find_member(peer.short_name(address))
+    count = member.reuse_count if member else 0
+    return count > 0 and count > peer.home.state.get(state_keys.RECIPIENT_REUSE_COUNT[address])

@@ -3,6 +3,8 @@
 Only the sender knows these for certain, because the agent may have continued from an old copy or
 from none. A question is handled once it has its last reply. Any other message is also handled once
 a receipt reports it as processed. This runs in a tick, after the replies have been received.
+
+Another user who is given the name of an agent or a machine gets none of its earlier mail.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.bus.delivery.agent_keys import describe_holder
+from peer.home.encryption import keyring
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.resending import ResendStore
@@ -37,10 +40,7 @@ def resend_unhandled(peer: LocalPeer, address: str) -> None:
     assert authorization.roster is not None
     key, host = (home.state.get(state_keys.AGENT_HOLDER[address]) or "").split()
     receipt = _fetch_last_receipt(peer, name, key)
-    for page in home.sent.list_open_pages(address):
-        for remove_page in (inbox.remove_page, outbox.remove_page):
-            with suppress(ShareError):  # The new key would only quarantine it.
-                remove_page(peer.share, name, PageName(peer.name, page.epoch[:8], page.seq))
+    _remove_open_pages(peer, address)
     now_ms = peer.clock.wall_ms()
     with home.transaction():
         if receipt is not None:
@@ -55,6 +55,34 @@ def resend_unhandled(peer: LocalPeer, address: str) -> None:
         store.delete_pages(address)
         home.sent.add([compose_automatic(peer, Handled(ids=tuple(handled_ids)))], address, now_ms)
         home.state.put(state_keys.AGENT_HOLDER[address], describe_holder(peer, address))
+
+
+def abandon_earlier_holder(peer: LocalPeer, address: str) -> None:
+    """Keep the items for the earlier holder of a name from its new holder (CRYPT-7)."""
+    home, name = peer.home, peer.short_name(address)
+    member = get_authorization(peer).find_member(name)
+    assert member is not None
+    written_key = home.state.get(state_keys.RECIPIENT_KEY[address])
+    has_new_key = written_key not in (None, keyring.find_member_key(peer, name))
+    # `resend_unhandled` decides about the mail of an agent that replaces another.
+    is_successor = member.host and home.state.has(state_keys.AGENT_HOLDER[address])
+    if has_earlier_mail := has_new_key and not is_successor:
+        _remove_open_pages(peer, address)
+    with home.transaction():
+        store = home[ResendStore]
+        store.expire_wrappers(address, peer.clock.wall_ms())
+        if has_earlier_mail:
+            store.expire_unacknowledged(address, peer.clock.wall_ms())
+            store.delete_pages(address)
+        home.state.put(state_keys.RECIPIENT_REUSE_COUNT[address], member.reuse_count)
+
+
+def _remove_open_pages(peer: LocalPeer, address: str) -> None:
+    name = peer.short_name(address)
+    for page in peer.home.sent.list_open_pages(address):
+        for remove_page in (inbox.remove_page, outbox.remove_page):
+            with suppress(ShareError):  # The new key would only quarantine it.
+                remove_page(peer.share, name, PageName(peer.name, page.epoch[:8], page.seq))
 
 
 def _fetch_last_receipt(peer: LocalPeer, name: str, key: str) -> Receipt | None:

@@ -232,6 +232,10 @@ def sync_recipient_state(
         HumanNeededError: Another copy of this home has written to the recipient.
     """
     recipient = peer.short_name(audience)
+    if agent_keys.is_name_reused(peer, audience):
+        from peer.bus.delivery.resend import abandon_earlier_holder
+
+        abandon_earlier_holder(peer, audience)
     if with_receipt:
         read_receipt(peer, recipient)
     _follow_key_change(peer, audience)

@@ -10,6 +10,8 @@ from soma_protocol.errors import UsageError
 from soma_protocol.messages import Dispute, Insight
 from soma_protocol.relay import LOCAL_TOPIC
 
+DEFAULT_REASON = "An agent tried this and reported it as wrong."
+
 
 def build_insight(
     text: str,

@@ -18,6 +18,8 @@ from contextlib import suppress
 from peer.bus.delivery import pushes
 from peer.bus.delivery.pending import send_messages
 from peer.bus.delivery.remote_epochs import get_ended_epochs
+from peer.bus.mail.exports import decide_export, name_readers
+from peer.bus.mail.knowledge_bodies import DEFAULT_REASON
 from peer.home import ingest
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
@@ -28,12 +30,14 @@ from peer.trust import audiences
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import classify
+from peer.trust.private_work import has_private_input, restrict_to_owner
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, RuleError, ShareError, UsageError
 from soma_protocol.messages import (
     RESTRICTED_KINDS,
     Body,
     Copies,
+    Dispute,
     Erasure,
     Insight,
     Item,
@@ -59,19 +63,51 @@ def choose_restriction(peer: LocalPeer, body: Body, re: str | None) -> Restricti
         peer: The author.
         body: The item's body.
         re: The id of the item that it rates or withdraws, whose restriction it inherits.
+
+    Raises:
+        UsageError: The reason of a retraction would bring private work to every member.
     """
     if not isinstance(body, Insight):
-        return (
-            audiences.find_restriction(peer, re) if re and body.kind in RESTRICTED_KINDS else None
-        )
+        return _restrict_reaction(peer, body, re) if re and body.kind in RESTRICTED_KINDS else None
     if body.source:
         return Restriction(owner=peer.address, repository=body.repository, squad=body.squad)
     task = peer.caller.task
     if task or (get_agent_name(peer.caller) and not is_agent_home(peer.home)):
         return Restriction(owner=(task and task.owner) or peer.address, repository=body.repository)
-    return next(
-        filter(None, (audiences.find_restriction(peer, id) for id in body.supersedes)), None
-    )
+    if has_private_input(peer) and not decide_export(peer, body, None):
+        return restrict_to_owner(peer, body.repository)
+    originals = (audiences.find_restriction(peer, id) for id in body.supersedes + body.derived_from)
+    return next(filter(None, originals), None)
+
+
+def _restrict_reaction(peer: LocalPeer, body: Body, target_id: str) -> Restriction | None:
+    """Return the restriction of an opinion, a retraction or an erasure. A reason is free text."""
+    has_reason = isinstance(body, Dispute | Retraction) and body.reason not in ("", DEFAULT_REASON)
+    is_private = has_reason and has_private_input(peer)
+    restriction = audiences.find_restriction(peer, target_id)
+    if not is_private:
+        return restriction
+    if isinstance(body, Dispute):
+        own = restrict_to_owner(peer)
+        is_own = restriction and audiences.have_same_user(peer, restriction.owner, own.owner)
+        return restriction if is_own else own
+    if restriction is None and not decide_export(peer, body, target_id):
+        raise UsageError(
+            f"every member reads this retraction, but the work of {peer.name} is private",
+            "repeat it without a reason",
+        )
+    return restriction
+
+
+def name_insight_readers(agent: LocalPeer, *, is_exported: bool) -> str:
+    """Return a noun phrase for those who can read the insights of an agent's running turn."""
+    if is_exported or not agent.home.state.has(state_keys.HAS_PRIVATE_INPUT):
+        return name_readers(agent, is_exported=is_exported)
+    squads = [
+        f"the squad {name}"
+        for name in audiences.list_reading_squads(agent, restrict_to_owner(agent))
+    ]
+    return ", and ".join(["only your owner's machines and agents", *squads])
 
 
 def store_restricted(peer: LocalPeer, item: Item) -> None:

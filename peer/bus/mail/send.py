@@ -229,7 +229,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         is_interim=options.is_interim or None,
         is_in_doubt=options.is_in_doubt or None,
         is_unconfined=is_unconfined_agent(peer.home) or None,
-        private_data=hash_private_data(load_rights(peer.home, Guard.PRIVATE_DATA)),
+        private_data=hash_private_data(peer.home, load_rights(peer.home, Guard.PRIVATE_DATA)),
         is_exported=decide_export(peer, body, options.re) or None,
         actions=options.actions,
         from_person=options.sender.from_person,

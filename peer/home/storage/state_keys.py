@@ -142,6 +142,7 @@ ENDED_EPOCH_HEARTBEATS = KeyFamily(TextKey, "ended_epoch_heartbeats")  # Epoch, 
 RECEIPT_RECHECK = KeyFamily(TextKey, "receipt_recheck")  # An epoch, and the checks so far.
 HAS_OUTBOX_MAIL = KeyFamily(IntKey, "has_outbox_mail")  # A flag.
 RECIPIENT_KEY = KeyFamily(TextKey, "recipient_key")  # The key that open pages are encrypted for.
+RECIPIENT_REUSE_COUNT = KeyFamily(IntKey, "recipient_reuse_count")  # Of its name, at the last send.
 AGENT_HOLDER = KeyFamily(TextKey, "agent_holder")  # The agent's key and host that pages are for.
 INBOX_CONGESTED = KeyFamily(IntKey, "inbox_congested")  # A flag.
 DOWNLOAD_BLOCKED_TICK = KeyFamily(IntKey, "download_blocked_tick")
@@ -220,6 +221,7 @@ BRIEFED_ROW_ID = IntKey("briefed_row_id")  # The newest knowledge at the last br
 TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last successful turn.
 OFFER_TEXT = TextKey("offer_text")  # Of the agent's current offer to answer linked clusters.
 HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
+HAS_PRIVATE_INPUT = IntKey("has_private_input")  # Present once a turn could read private data.
 EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
 
 # Owned by peer.agents.assignments.

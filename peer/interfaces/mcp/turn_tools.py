@@ -19,6 +19,7 @@ from peer.agents.final_text import NO_REPLY
 from peer.agents.turn import Turn
 from peer.bus.mail.exports import list_linked_clusters, name_readers
 from peer.bus.mail.knowledge_bodies import add_local_topic
+from peer.bus.mail.restricted import name_insight_readers
 from peer.bus.mail.send import Sent
 from peer.home.agent_facts import exports_insights
 from peer.home.caller import get_turn_path
@@ -229,6 +230,7 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
     has_others = len(authorization.other_members) > 1 or bool(list_linked_clusters(local))
     readers = name_readers(local, is_exported=is_exported)
     readers += ", unless you set team_only" if is_exported else ""
+    insight_readers = readers if is_exported else name_insight_readers(local, is_exported=False)
     reach = "searches distant clusters' knowledge, and " if is_searched_above(local) else ""
     advice = []
     if has_others:
@@ -245,7 +247,7 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
         reply,
         read_message,
         read_document,
-        _adapt_tool(share_insight, [f"It is for {readers}."], unused),
+        _adapt_tool(share_insight, [f"It is for {insight_readers}."], unused),
         recall,
         requests,
         finish,

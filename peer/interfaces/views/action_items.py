@@ -187,6 +187,7 @@ def _list_agent_items(peer: LocalPeer, *, offline: bool) -> Iterator[ActionItem]
     if has_agents(peer):
         from peer.agents.status import list_agents
         from peer.interfaces.views.agents import list_agent_items
+        from peer.interfaces.views.private_insights import list_unshared_insights
 
         agents = list_agents(peer)
         silent: dict[str, ActionItem] = {}
@@ -200,6 +201,7 @@ def _list_agent_items(peer: LocalPeer, *, offline: bool) -> Iterator[ActionItem]
         for item in list_agent_items(peer, agents):
             if item.kind != "offline_agent" or item.subject not in covered:
                 yield item
+        yield from list_unshared_insights(peer)
 
 
 def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:

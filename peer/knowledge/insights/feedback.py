@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Literal
 
 from peer.bus.delivery import pushes
+from peer.bus.mail.knowledge_bodies import DEFAULT_REASON
 from peer.bus.mail.publication import queue_publication
 from peer.bus.mail.send import Sent, report_duplicate, send_items
 from peer.bus.mail.sender import was_sent_by_earlier_turn
@@ -33,7 +34,6 @@ from soma_registry.batch import get_batching
 MAX_REPORTED_IDS = 10  # Per verdict and call.
 MAX_REASON_CHARS = 300
 MIN_ID_CHARS = 4
-DEFAULT_REASON = "An agent tried this and reported it as wrong."
 
 Verdict = Literal["helped", "outdated", "wrong"]
 VERDICTS: tuple[Verdict, ...] = ("helped", "outdated", "wrong")

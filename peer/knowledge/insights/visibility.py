@@ -9,7 +9,7 @@ search` is exempt from that too, and labels the items of other squads.
 The rules, in order:
 
 1. No reader sees a direct message, and only its own readers see a restricted item. An agent's turn
-   has the senders of its messages as further readers.
+   has the senders of its request as further readers.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
 3. A reader in another cluster does not see an item with the topic `local`, an
    insight of a repository, or an item that an agent wrote without the mark `is_exported`

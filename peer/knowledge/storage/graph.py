@@ -297,6 +297,15 @@ class KnowledgeStore(NodeStore):
             f"row_id > ? AND audience IN ({audiences}) ORDER BY row_id LIMIT ?", after, max_nodes
         )
 
+    def count_restricted_insights(self, authors: Sequence[str]) -> int:
+        """Count the unretracted insights of some authors that have a restriction."""
+        rows = self._db.read_batched(
+            "SELECT count(*) FROM node WHERE author IN (:batch) AND kind = 'insight'"
+            f" AND audience = '{RESTRICTED}' AND {NOT_RETRACTED_SQL.format('node')}",
+            authors,
+        )
+        return sum(count for (count,) in rows)
+
     def list_restricted_insights(self) -> list[KnowledgeNode]:
         """Return the unretracted insights that have a restriction, oldest first."""
         return self._select_nodes(

@@ -39,6 +39,25 @@ class ResendStore(Store):
         sql = f"UPDATE item SET state = 'expired', expired_at = ?2, {_NO_PAGE} WHERE {_UNHANDLED}"
         self._db.write(sql, address, now_ms)
 
+    def expire_wrappers(self, address: str, now_ms: int) -> None:
+        """Give up the queued copies and inbox updates. An entitled reader gets new ones."""
+        self._db.write(
+            "UPDATE item SET state = 'expired', expired_at = ?2 WHERE is_local = 1"
+            " AND audience = ?1 AND state = 'waiting' AND kind IN ('copies', 'inbox')",
+            address,
+            now_ms,
+        )
+
+    def expire_unacknowledged(self, address: str, now_ms: int) -> None:
+        """Give up the items that are in an unacknowledged page, or were queued again from one."""
+        self._db.write(
+            f"UPDATE item SET state = 'expired', expired_at = ?2, {_NO_PAGE}"
+            f" WHERE ({_SENT} AND EXISTS (SELECT 1 {_FROM_PAGE} AND acknowledged_at IS NULL))"
+            " OR (is_local = 1 AND audience = ?1 AND state = 'waiting' AND position IS NULL)",
+            address,
+            now_ms,
+        )
+
     def delete_pages(self, address: str) -> None:
         """Delete all pages. The items that stay in them keep the time of their acknowledgement."""
         self._db.write(

@@ -146,7 +146,7 @@ def describe_earlier_insights(peer: LocalPeer, sent: Sent, text: str, option: st
         option: The caller's syntax for superseding.
     """
     for item_id in sent.retracted:
-        yield f"{item_id[:ID_CHARS]} is retracted too, as its replacement stays in this cluster."
+        yield f"{item_id[:ID_CHARS]} is retracted too, as its replacement has fewer readers."
     for source_id in peer.home.nodes.get_sources(sent.ids).get(sent.ids[0], [])[:1]:
         yield (
             f"It repeats {source_id[:ID_CHARS]}, so it is shown only where that one is, and ends "

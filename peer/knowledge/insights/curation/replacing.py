@@ -1,7 +1,7 @@
 """Prepare an insight that replaces earlier ones, and find those that it may have to replace.
 
 No reader may be left with the original (KNOW-112). A replacement therefore follows it across links.
-If the replacement must stay in its cluster, a retraction without any text crosses in its place.
+If the replacement must stay in its cluster or is private, a retraction without text goes instead.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from peer.bus.mail.exports import decide_export, list_linked_clusters
 from peer.bus.mail.publication import extend_superseded, queue_publication
 from peer.bus.mail.replies import resolve_id_prefixes
+from peer.bus.mail.restricted import choose_restriction
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
@@ -99,11 +100,13 @@ def complete_replacement(peer: LocalPeer, body: Insight) -> Insight:
 
 
 def list_stranded_ids(peer: LocalPeer, body: Insight) -> list[str]:
-    """Return the ids of the originals that may be in clusters which a replacement cannot reach."""
-    if not (body.supersedes and list_linked_clusters(peer)):
-        return []
+    """Return the ids of the originals that may have readers which a replacement cannot reach."""
     is_agent = is_agent_home(peer.home)
     originals = _list_originals(peer, body.supersedes)
+    if originals and is_agent and choose_restriction(peer, body, None):
+        return [node.id for node in originals if node.is_public]
+    if not (originals and list_linked_clusters(peer)):
+        return []
     exported_ids = [
         node.id
         for node in originals
