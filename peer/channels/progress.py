@@ -59,7 +59,8 @@ class Progress(NamedTuple):
         decided: The latest approvals that buttons have decided, each as its ID and time.
         corrections: By `identify_approval`, the user's new text for each field of an approval.
         prompts: By an approval's short ID, the `hash_field` of the field whose new text is awaited,
-            or "" while the user chooses the field.
+            or "" while the user chooses the field. The question about a rule's term has one too.
+        terms: By `identify_approval`, the user's answers so far about the fields of a new rule.
         batches: By the ID in the data of a button, the approvals that it decides together, each as
             `identify_approval` and `hash_corrections`.
         restored_at: The time of the latest restore before which all events were passed over, or 0.
@@ -75,6 +76,7 @@ class Progress(NamedTuple):
     decided: Sequence[str] = ()
     corrections: Mapping[str, Mapping[str, str]] = {}
     prompts: Mapping[str, str] = {}
+    terms: Mapping[str, Mapping[str, str]] = {}
     batches: Mapping[str, Sequence[str]] = {}
     restored_at: int = 0
 

@@ -434,6 +434,7 @@ class OpenApproval:
         request_title: The start of the request's first message, or "".
         approvers: The people who may decide it besides the owner.
         needs_terminal: Whether a chat can only deny it.
+        open_fields: The fields that the rule of an approval for good never limits.
     """
 
     id: ApprovalId
@@ -454,6 +455,7 @@ class OpenApproval:
     request_title: Line = ""
     approvers: Annotated[tuple[PeerName, ...], AtMost(limits.named_people_max)] = ()
     needs_terminal: bool = False
+    open_fields: FieldNames = ()
 
 
 @record(kw_only=True)
@@ -492,7 +494,8 @@ class UserDecision:
         is_lasting: Whether the approval is for good.
         reason: The explanation of a denial.
         corrections: The changes to the fields of a call.
-        max_fields: The fields for which the rule of `is_lasting` also allows a smaller number.
+        max_fields: The fields for which the rule of `is_lasting` allows numbers up to a limit, each
+            as `FIELD=LIMIT`, or as `FIELD` if the call's value is the limit.
         any_fields: The fields for which it allows any value.
         is_from_terminal: Whether the user made it on the author's machine, and not in a chat.
     """

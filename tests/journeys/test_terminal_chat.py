@@ -131,7 +131,13 @@ def test_agent_on_another_machine_is_approved_watched_and_cancelled(
             assert re.search(r"(?m)^┃.*euros: 14", terminal.read_screen())
             assert requests == []
             terminal.submit(f"/approve {code} euros=12 if it is broken")
-            terminal.submit(f'/approve {code} euros="13"')
+            terminal.submit(f'/always {code} euros="13"')
+            for answer in ("twenty", "20", "e"):
+                terminal.submit(answer)
+            terminal.wait_for_text("unasked")
+            assert "20" in terminal.read_screen().rpartition("unasked")[2]
+            assert requests == []
+            terminal.submit("y")
             terminal.wait_for_text("| Refunded.")
             assert [request["euros"] for request in requests] == [13]
 

@@ -83,12 +83,12 @@ class Browser:
         media = {"features": [{"name": "prefers-color-scheme", "value": colours}]}
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", media)
 
-    def press(self, label: str) -> None:
-        """Submit a form with the button that has a label, and wait for the next page."""
-        url = self.driver.current_url
+    def press(self, label: str, awaited: str = ".form-result") -> None:
+        """Submit a form with the button that has a label, and wait for a part of the next page."""
+        url = self.driver.current_url if awaited == ".form-result" else ""
         button = self.driver.find_element("xpath", f"//button[text()='{label}']")
         button.send_keys("\n")
-        self.wait_until(lambda: self.driver.current_url != url and self.read(".form-result"))
+        self.wait_until(lambda: self.driver.current_url != url and self.read(awaited))
 
     def check_layout(self, name: str) -> None:
         """Assert that the open page fits every viewport, and save screenshots if asked to."""

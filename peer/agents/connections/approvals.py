@@ -26,7 +26,7 @@ from peer.agents.connections.mail.holds import (
 )
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.paths import normalize_call
-from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection
+from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection, list_open_fields
 from peer.agents.connections.results import require_connection
 from peer.agents.connections.states import (
     MAX_HELD_CHARS,
@@ -53,7 +53,7 @@ from peer.bus.mail.updates import send_update
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import format_minute, format_timestamp, one_line, truncate
+from peer.home.text import Row, format_minute, format_timestamp, one_line, truncate
 from peer.trust.approvals.kinds import (
     ROUTINE_PREFIX,
     ApprovalKind,
@@ -331,7 +331,9 @@ def _build_approval(
     offers_rule = fields is not None and not call.reason and "*" not in call.method
     offers_rule &= all(field.source != "text" for field in fields or ())
     scope = f"such calls, {CALLS_PER_DAY} times a day"
-    details = {"lasting": scope} if offers_rule else {}
+    details: Row = {"lasting": scope} if offers_rule else {}
+    if connection and offers_rule:
+        details["open_fields"] = [*list_open_fields(connection)]
     approval = build_approval(
         host, CALL, subject, summary, text, content=content, details=details, agent=agent.name
     )

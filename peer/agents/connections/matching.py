@@ -15,7 +15,7 @@ from functools import reduce
 from typing import Any, NamedTuple
 
 from peer.agents.connections.fields import Field, parse_fields
-from peer.agents.connections.permissions import covers_target
+from peer.agents.connections.permissions import covers_target, list_open_fields
 from peer.agents.connections.store import PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Condition, Connection, Rule
@@ -26,8 +26,6 @@ from soma_protocol.errors import UsageError
 
 # A `*` crosses none of these. They end an address, or the host in a URL, for some parser.
 _SEPARATOR = re.compile(r'([\s,@/;\\?#%&<>"])')
-# A rule need not list these, which choose the reply's form or make a change conditional.
-HARMLESS_HEADERS = ("header.Accept", "header.If-Match", "header.If-None-Match")
 _NAME_CHARS = 60
 _MAX_REASONS = 4
 
@@ -102,9 +100,8 @@ def _list_violations(
 
 def _list_implied_fields(connection: Connection, call: Call) -> Sequence[str]:
     """Return the fields that a rule need not list. The answered mail decides a reply's `to`."""
-    if not connection.imap:
-        return HARMLESS_HEADERS if connection.url else ()
-    return ("id", "to") if call.method == "reply" else ("id",)
+    is_reply = connection.imap and call.method == "reply"
+    return [*list_open_fields(connection), *(["to"] if is_reply else [])]
 
 
 def _check_fields(

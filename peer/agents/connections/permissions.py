@@ -49,6 +49,14 @@ def hash_connection(connection: Connection) -> str:
     return sha256(canonical.encode(fields)).hexdigest()[:32]
 
 
+def list_open_fields(connection: Connection) -> tuple[str, ...]:
+    """Return the fields that a rule need not list, and that an approval for good leaves open."""
+    if connection.imap:
+        return ("id",)  # No later call is about the same mail.
+    # These choose the reply's form, or make a change conditional.
+    return ("header.Accept", "header.If-Match", "header.If-None-Match") if connection.url else ()
+
+
 def format_target(call: Call) -> str:
     """Return `METHOD PATH`, or the name of the tool."""
     return f"{call.method} {call.path}".rstrip()

@@ -6,13 +6,15 @@ count commits with the journal, includes unknown calls, and moves with the agent
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
+from urllib.parse import quote
 
 from peer.agents.connections.doubt import describe_lost_limit, find_renewal_time
-from peer.agents.connections.fields import Field, dump_values, parse_fields
-from peer.agents.connections.matching import HARMLESS_HEADERS, measure_usage
-from peer.agents.connections.permissions import CALLS_PER_DAY, covers_target
+from peer.agents.connections.fields import PATH_NAME, Field, dump_values, parse_fields
+from peer.agents.connections.matching import measure_usage
+from peer.agents.connections.permissions import CALLS_PER_DAY, covers_target, list_open_fields
 from peer.agents.connections.store import CallStore, PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Condition, Connection, Rule
@@ -22,7 +24,7 @@ from peer.agents.definition.rules import describe_rule, hash_rule
 from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, one_line
-from peer.trust.approvals.fields import format_value
+from peer.trust.approvals.fields import convert_corrections, read_maxima
 from peer.trust.approvals.kinds import RULE_KIND, build_approval, format_id
 from peer.trust.approvals.store import Approval, DecisionOptions
 from soma_protocol import DAY_MS
@@ -65,29 +67,63 @@ def build_rule(connection: Connection, call: Call, options: DecisionOptions) -> 
         call: A normalized call whose body can be parsed.
         options: Options that have passed `check_options`.
     """
+    open_names = list_open_fields(connection)
+    fields = parse_fields(connection, call)
+    return _assemble_rule(call, fields, options, open_names, has_places=bool(connection.url))
+
+
+def preview_rule(approval: Approval, options: DecisionOptions) -> str:
+    """Return a clause that states the rule for a call's approval, which may be another machine's.
+
+    It leaves out the part of the call that must have each value, which only narrows the rule.
+    """
+    target, _, name = approval.text.partition("\n")[0].rpartition(" on ")
+    method, _, path = target.partition(" ")
+    corrected = convert_corrections(approval.fields, options.corrections)
+    segments = path.partition("?")[0].split("/")
+    fields = []
+    for key, value in (approval.fields | corrected).items():
+        is_segment = bool(path and re.fullmatch(PATH_NAME, key))
+        if is_segment and key in corrected:
+            segments[int(key.removeprefix("path."))] = quote(value, safe="")
+        fields.append(Field(key, value, "path" if is_segment else "json"))
+    call = Call(name, method, "/".join(segments))
+    open_names = approval.details.get("open_fields", ())
+    rule = _assemble_rule(call, fields, options, open_names, has_places=False)
+    return _describe_right(approval.agent, name, rule)
+
+
+def _describe_right(agent: str, connection: str, rule: Rule) -> str:
+    return f"{agent} may call {connection} unasked with {describe_rule(rule)}"
+
+
+def _assemble_rule(
+    call: Call,
+    fields: Sequence[Field],
+    options: DecisionOptions,
+    open_names: Collection[str],
+    *,
+    has_places: bool,
+) -> Rule:
+    maxima = read_maxima(dump_values(fields), options)
     segments = call.path.partition("?")[0].split("/")
     conditions = []
-    for field in parse_fields(connection, call):
-        if field.source == "header" and field.name in HARMLESS_HEADERS:
-            continue
-        if connection.imap and field.name == "id":
-            continue  # No later call is about the same mail.
-        is_open = field.name in (*options.max_fields, *options.any_fields)
-        if field.source == "path" and is_open:
-            segments[int(field.name.removeprefix("path."))] = "*"
-        if field.source != "path" or field.name in options.max_fields:
-            has_place = bool(connection.url) and field.source not in ("path", "header", "upload")
-            conditions.append(_build_condition(field, options, field.source if has_place else ""))
+    for field in (field for field in fields if field.name not in open_names):
+        name = field.name
+        if field.source == "path" and (name in maxima or name in options.any_fields):
+            segments[int(name.removeprefix("path."))] = "*"
+        has_place = has_places and field.source not in ("path", "header", "upload")
+        source = field.source if has_place else ""
+        if name in maxima:
+            conditions.append(Condition(name=name, max=maxima[name], source=source))
+        elif field.source != "path":
+            is_open = name in options.any_fields
+            conditions.append(Condition(name=name) if is_open else _require_value(field, source))
     target = f"{call.method} {'/'.join(segments)}".rstrip()
     return Rule(call=target, per_day=CALLS_PER_DAY, fields=tuple(conditions))
 
 
-def _build_condition(field: Field, options: DecisionOptions, source: str) -> Condition:
-    if field.name in options.any_fields:
-        return Condition(name=field.name)
-    if field.name in options.max_fields:
-        limit = format_value(dump_values([field])[field.name])
-        return Condition(name=field.name, max=limit, source=source)
+def _require_value(field: Field, source: str) -> Condition:
     if field.value in (None, {}):  # `equals` has no form for these.
         return Condition(name=field.name, equals="", is_optional=True)
     return Condition(name=field.name, equals=_freeze_value(field.value), source=source)
@@ -96,7 +132,7 @@ def _build_condition(field: Field, options: DecisionOptions, source: str) -> Con
 def _freeze_value(value: Any) -> Any:
     if isinstance(value, list):
         return tuple(map(_freeze_value, value))
-    return str(value) if isinstance(value, str) else value
+    return value if isinstance(value, bool) or value is None else str(value)
 
 
 def build_rule_approval(
@@ -130,7 +166,7 @@ def add_rule(
         "this rule exists already, and its limit stays" if rule in connection.allow else "new rule"
     )
     lines = [
-        f"{label}: {agent.name} may call {connection.name} unasked with {describe_rule(rule)}",
+        f"{label}: {_describe_right(agent.name, connection.name, rule)}",
         f"its teammates may get it to use this rule; to revoke it, run `peer approve {id} --deny`",
     ]
     if rule not in connection.allow and any(covers_target(old, call) for old in connection.allow):

@@ -432,6 +432,7 @@ def _describe_approval(approval: Approval) -> OpenApproval:
         is_correctable=approval.is_correctable,
         approvers=approval.approvers,
         needs_terminal=approval.needs_terminal,
+        open_fields=tuple(approval.details.get("open_fields", ())),
         lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
         notes=tuple(map(fit, approval.notes[: limits.evidence_max])),
     )
@@ -504,7 +505,9 @@ def _store_copies(
         if is_replaced or (is_covered and copy.id not in message.ids):
             store.delete(kind=REMOTE_KIND, subject=copy.subject)
     if new is not None and not store.select(id=new.id, state="open"):
-        details = {name: getattr(new, name) for name in (*_DETAILS, "kind", "is_cut")}
+        details = {
+            name: getattr(new, name) for name in (*_DETAILS, "kind", "is_cut", "open_fields")
+        }
         details |= {"host": host, "key": key, "fields": _decode_fields(new.fields)}
         details |= {"approvers": list(new.approvers), "is_foreign": is_foreign}
         store.save(

@@ -104,6 +104,13 @@ def show_newer_version(chat: Chat, approval: Approval, outcome: Outcome) -> None
     outcome.commit(format_current(chat, approval)._replace(footer=footer))
 
 
+def add_prompt(chat: Chat, approval: Approval, field_hash: str) -> dict[str, str]:
+    """Return the chat's `prompts` with a new one, and without those of closed approvals."""
+    open_ids = {*map(format_id, list_open(chat))}
+    prompts = {id: field for id, field in chat.load().prompts.items() if id in open_ids}
+    return prompts | {format_id(approval): field_hash}
+
+
 def drop_prompt(chat: Chat, approval_id: str) -> dict[str, str]:
     """Return the chat's `prompts` without the one for an approval."""
     return {id: field for id, field in chat.load().prompts.items() if id != approval_id}

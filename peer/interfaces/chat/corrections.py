@@ -22,7 +22,7 @@ from peer.channels.bots.markup import Span
 from peer.channels.formatting import Reference
 from peer.channels.progress import Chat, Outcome
 from peer.home.text import truncate
-from peer.interfaces.chat import approvals
+from peer.interfaces.chat import approvals, rules
 from peer.trust.approvals.fields import MAX_CORRECTION_BYTES, check_options, format_value
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind
 from peer.trust.approvals.presentation import escape_name, format_editable, parse_edit
@@ -57,15 +57,8 @@ def ask_for_field(chat: Chat, approval: Approval, page: int, outcome: Outcome) -
         )
     buttons.append(Button("Go back", encode_step("show", approval, corrections)))
     header = f"{format_dialog_tag(approval)} Which field do you want to change?"
-    prompts = _add_prompt(chat, approval, "")
+    prompts = approvals.add_prompt(chat, approval, "")
     outcome.commit(OutgoingMessage("", buttons=buttons, header=header), prompts=prompts)
-
-
-def _add_prompt(chat: Chat, approval: Approval, field_hash: str) -> dict[str, str]:
-    """Return the chat's `prompts` with a new one, and without those of closed approvals."""
-    open_ids = {*map(format_id, approvals.list_open(chat))}
-    prompts = {id: field for id, field in chat.load().prompts.items() if id in open_ids}
-    return prompts | {format_id(approval): field_hash}
 
 
 def _label_field(names: list[str], index: int) -> str:
@@ -94,7 +87,7 @@ def ask_for_text(
         message = OutgoingMessage(shown, header=header, spans=[Span(0, len(shown), "pre")])
     else:
         message = OutgoingMessage("It is empty now.", header=header)
-    prompts = _add_prompt(chat, approval, hash_field(approval, name))
+    prompts = approvals.add_prompt(chat, approval, hash_field(approval, name))
     outcome.commit(message._replace(buttons=buttons), prompts=prompts)
 
 
@@ -128,6 +121,11 @@ def save_and_show(
         approvals.format_corrected(chat, approval, corrections),
         corrections={key: texts for key, texts in stored.items() if texts and key in keys},
         prompts=approvals.drop_prompt(chat, format_id(approval)),
+        terms={
+            key: terms
+            for key, terms in chat.load().terms.items()
+            if key != identify_approval(approval)
+        },
     )
 
 
@@ -175,10 +173,13 @@ def _apply_text(chat: Chat, event: Event, reference: Reference, outcome: Outcome
     if not id:
         raise UsageError("it is not about one approval", "use the buttons, or send /approve ID")
     approval = approvals.find_by_id(chat, id)
+    field_hash = reference.field_hash or prompts.get(id, "")
+    text = _read_text(chat, event)
+    if rules.answer_question(chat, approval, field_hash, text, outcome):
+        return
     if not approval.is_correctable:
         raise UsageError(f"{id} cannot be corrected", f"use its buttons; {_WAY_OUT}")
-    name = _find_field(approval, reference.field_hash or prompts.get(id, ""))
-    text = _read_text(chat, event)
+    name = _find_field(approval, field_hash)
     if name is None:
         name, text = _parse_assignment(approval, text)
     shown = _get_text(approval, approvals.load_corrections(chat, approval), name)

@@ -1,12 +1,11 @@
 """Ask for the terms of a new rule, and list and revoke rules (PHONE-7).
 
-Nothing is stored between the questions. The data of each button has one letter for each answer so
-far, so that an old message cannot combine with a newer one.
+The answers so far are in the chat's `Progress`, because a limit is typed. Each button has a hash of
+them, so that an old message cannot combine with a newer one. A text that answers one of these
+questions is a limit, and never a correction of the call.
 """
 
 from __future__ import annotations
-
-from collections.abc import Mapping
 
 from peer.bus.mail.approvals import (
     build_decision,
@@ -14,87 +13,120 @@ from peer.bus.mail.approvals import (
     describe_outcome,
 )
 from peer.channels.approval_messages import (
-    apply_corrections,
     encode_step,
     format_dialog_tag,
+    hash_corrections,
+    hash_field,
     hash_name,
+    identify_approval,
 )
 from peer.channels.bots.base import MAX_BUTTONS, Button, OutgoingMessage
 from peer.channels.formatting import format_reply
 from peer.channels.progress import Chat, Outcome
-from peer.home.text import one_line, truncate
+from peer.home.text import one_line
 from peer.interfaces.chat import approvals
+from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft, format_label
 from peer.trust.approvals.decisions import list_rules
-from peer.trust.approvals.fields import is_number
+from peer.trust.approvals.fields import format_value, is_number
 from peer.trust.approvals.kinds import format_id
-from peer.trust.approvals.presentation import escape_line, escape_name, escape_value
-from peer.trust.approvals.store import Approval, DecisionOptions
-
-MAX_QUESTIONS = 32  # The answers must fit into the data of a button.
-_EXACT, _AT_MOST, _ANY = "e", "m", "a"
-_END = "."  # The remaining fields are exact, and the user approves.
-_PHRASES = {_EXACT: "exactly", _AT_MOST: "up to"}
-_MAX_PREVIEW_CHARS = 60
+from peer.trust.approvals.presentation import escape_line, parse_assignments
+from peer.trust.approvals.store import Approval
+from soma_protocol.errors import UsageError
 
 
-def continue_rule(chat: Chat, approval: Approval, answers: str, outcome: Outcome) -> None:
-    """Ask about the next field, or approve with a rule if the answers so far are complete."""
-    corrections = approvals.load_corrections(chat, approval)
-    # The path's fields come last, since they rarely vary.
-    names = sorted(approval.fields, key=lambda name: name.startswith("path."))[:MAX_QUESTIONS]
-    if not answers.endswith(_END):
-        outcome.commit(
-            _format_question(approval, corrections, names, answers),
-            prompts=approvals.drop_prompt(chat, format_id(approval)),
-        )
+def continue_rule(chat: Chat, approval: Approval, argument: str, outcome: Outcome) -> None:
+    """Apply the press of Always, whose argument is "", or of a button of `_ask`."""
+    draft = _load_draft(chat, approval)
+    choice, _, revision = argument.partition(".")
+    name = draft.next_name
+    footer = ""
+    if not argument:
+        draft = draft._replace(terms={})
+    elif revision != hash_corrections(draft.terms):
+        footer = "That button was out of date, and did nothing. Continue here."
+    elif name is None:
+        decision = build_decision(approval, draft.options, approve=True, always=True)
+        approvals.decide_and_reply(chat, approval.sender, decision, outcome)
         return
-    choices = dict(zip(names, answers, strict=False))
-    options = DecisionOptions(
-        corrections=corrections,
-        max_fields=tuple(name for name in choices if choices[name] == _AT_MOST),
-        any_fields=tuple(name for name in choices if choices[name] == _ANY),
-    )
-    decision = build_decision(approval, options, approve=True, always=True)
-    approvals.decide_and_reply(chat, approval.sender, decision, outcome)
-
-
-def _format_question(
-    approval: Approval, corrections: Mapping[str, str], names: list[str], answers: str
-) -> OutgoingMessage:
-    def build_button(label: str, answer: str) -> Button:
-        return Button(label, encode_step("r", approval, corrections, answers + answer))
-
-    fields = apply_corrections(approval, corrections).fields
-    title = one_line(escape_line(approval.text.partition("\n")[0]), 200)
-    lines = [f"Approve this, and from now on {escape_line(approval.details['lasting'])}:"]
-    lines.append(f"| {title}")
-    for name, answer in zip(names, answers, strict=False):
-        term = "anything" if answer == _ANY else f"{_PHRASES[answer]} {_preview(fields[name])}"
-        lines.append(f"{_format_label(name)}: {term}")
-    if len(answers) < len(names):
-        name = names[len(answers)]
-        lines += [
-            "",
-            f"What may the field {_format_label(name)} be? It is now {_preview(fields[name])}",
-        ]
-        buttons = [build_button("Exactly this", _EXACT)]
-        buttons += [build_button("Up to this", _AT_MOST)] if is_number(fields[name]) else []
-        buttons += [build_button("Anything", _ANY), build_button("Approve, the rest exactly", _END)]
+    elif choice == "rest":
+        draft = draft._replace(terms=dict.fromkeys(draft.fields, EXACT) | dict(draft.terms))
     else:
-        if len(fields) > len(names):
-            lines.append("All other fields must be exactly as they are.")
-        buttons = [build_button("Approve and add the rule", _END)]
-    buttons.append(Button("Go back", encode_step("show", approval, corrections)))
-    header = f"{format_dialog_tag(approval)} A new rule"
-    return OutgoingMessage("\n".join(lines), buttons=buttons, header=header, is_numbered=True)
+        draft = draft.answer(name, format_value(draft.fields[name]) if choice == "max" else choice)
+    _ask(chat, draft, outcome, footer)
 
 
-def _format_label(name: str) -> str:
-    return truncate(escape_name(name), _MAX_PREVIEW_CHARS)
+def answer_question(
+    chat: Chat, approval: Approval, question_hash: str, text: str, outcome: Outcome
+) -> bool:
+    """Take a text as a limit and return True, unless the hash stands for no message of `_ask`."""
+    questions = {hash_field(approval, _name_question(name)): name for name in approval.fields}
+    if chat.person or question_hash not in (*questions, hash_field(approval, _name_question(None))):
+        return False
+    draft, footer = _load_draft(chat, approval), ""
+    name, limit = questions.get(question_hash), text
+    if "=" in text:
+        [(name, limit)] = parse_assignments(approval.fields, [text]).items()
+    try:
+        if name is None or name not in draft.fields:
+            raise UsageError("it is no limit of a field", "use the buttons, or send FIELD=NUMBER")
+        draft = draft.answer(name, limit.strip())
+    except UsageError as error:
+        footer = f"Your message was not used, and went to no agent: {error}."
+    _ask(chat, draft, outcome, footer)
+    return True
 
 
-def _preview(value: object) -> str:
-    return truncate(" ".join(escape_value(value)), _MAX_PREVIEW_CHARS)
+def _load_draft(chat: Chat, approval: Approval) -> RuleDraft:
+    terms = chat.load().terms.get(identify_approval(approval), {})
+    return RuleDraft(approval, approvals.load_corrections(chat, approval), terms)
+
+
+def _name_question(name: str | None) -> str:
+    """Return the name of the prompt for a field's term, or for the complete rule."""
+    return f"\0term of {name!r}"
+
+
+def _ask(chat: Chat, draft: RuleDraft, outcome: Outcome, footer: str) -> None:
+    """Store a draft, and ask about its next field, or else show the complete rule."""
+    approval, name = draft.approval, draft.next_name
+    if obstacle := approvals.find_chat_obstacle(chat, approval, draft.corrections):
+        raise UsageError(obstacle)
+    if name is None:
+        text, choices = draft.describe(), {"Approve and add the rule": "add"}
+    else:
+        text, choices = _format_question(draft, name), {"Exactly this": EXACT}
+        choices |= {"Up to this": "max"} if is_number(draft.fields[name]) else {}
+        choices |= {"Anything": ANY} | ({"The rest exactly": "rest"} if draft.terms else {})
+    arguments = {
+        label: f"{each}.{hash_corrections(draft.terms)}" for label, each in choices.items()
+    }
+    buttons = [
+        Button(label, encode_step("r", approval, draft.corrections, argument))
+        for label, argument in arguments.items()
+    ]
+    buttons.append(Button("Go back", encode_step("show", approval, draft.corrections)))
+    header = f"{format_dialog_tag(approval, _name_question(name))} A new rule"
+    keys = {*map(identify_approval, approvals.list_open(chat))}
+    terms = {key: answers for key, answers in chat.load().terms.items() if key in keys}
+    outcome.commit(
+        OutgoingMessage(text, buttons=buttons, header=header, footer=footer, is_numbered=True),
+        terms=terms | {identify_approval(approval): draft.terms},
+        prompts=approvals.add_prompt(chat, approval, hash_field(approval, _name_question(name))),
+    )
+
+
+def _format_question(draft: RuleDraft, name: str) -> str:
+    title = one_line(escape_line(draft.approval.text.partition("\n")[0]), 200)
+    lines = [f"Approve this, and from now on {escape_line(draft.approval.details['lasting'])}:"]
+    lines.append(f"| {title}")
+    for answered, term in draft.terms.items():
+        phrases = {EXACT: f"exactly {draft.preview_value(answered)}", ANY: "anything"}
+        lines.append(f"{format_label(answered)}: {phrases.get(term, f'up to {term}')}")
+    value = draft.preview_value(name)
+    lines += ["", f"What may the field {format_label(name)} be in later calls? It is now {value}"]
+    if is_number(draft.fields[name]):
+        lines.append("For another limit, send the number. That does not change this call.")
+    return "\n".join(lines)
 
 
 def format_rules(chat: Chat, selector: str) -> OutgoingMessage:

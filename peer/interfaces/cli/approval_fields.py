@@ -11,19 +11,23 @@ import click
 
 from peer.home.text import truncate
 from peer.interfaces.formatting import output
+from peer.interfaces.rule_terms import (
+    RuleDraft,
+    format_label,
+    list_typed_choices,
+    read_typed_answer,
+)
 from peer.platform.encoding import decode_bytes
 from peer.platform.terminal import is_terminal
-from peer.trust.approvals.fields import check_options, convert_corrections, is_number
+from peer.trust.approvals.fields import check_options
 from peer.trust.approvals.presentation import (
     escape_line,
     format_editable,
-    list_shown_fields,
     parse_edit,
 )
 from peer.trust.approvals.store import Approval, DecisionOptions
 from soma_protocol.errors import UsageError
 
-_PREVIEW_CHARS = 40
 _INSTRUCTIONS = """\
 # {title}
 #
@@ -127,24 +131,13 @@ def _parse_draft(approval: Approval, draft: str) -> dict[str, str]:
 
 def ask_rule_terms(approval: Approval, corrections: Mapping[str, str]) -> DecisionOptions:
     """Ask at the terminal which values of each field the new rule is to allow."""
-    fields = approval.fields | convert_corrections(approval.fields, corrections)
     output.print_note(f"Which values may later calls like {approval.id} have without asking you?")
-    answers = {}
-    for field in list_shown_fields(fields):
-        preview = truncate(" ".join(field.lines), _PREVIEW_CHARS)
-        click.echo(f"{output.MARGIN}{truncate(field.label, 32)}: {preview}", err=True)
-        choices = {"e": "[e]xactly this", "m": "at [m]ost this", "a": "[a]ny value"}
-        if not is_number(fields[field.name]):
-            del choices["m"]
-        answers[field.name] = click.prompt(
-            f"    {', '.join(choices.values())}",
-            default="e",
-            type=click.Choice(list(choices), case_sensitive=False),
-            show_choices=False,
-            err=True,
-        )
-    return DecisionOptions(
-        corrections=corrections,
-        max_fields=tuple(name for name in answers if answers[name] == "m"),
-        any_fields=tuple(name for name in answers if answers[name] == "a"),
-    )
+    draft = RuleDraft(approval, corrections)
+    while (name := draft.next_name) is not None:
+        click.echo(f"{output.MARGIN}{format_label(name)}: {draft.preview_value(name)}", err=True)
+        text = click.prompt(f"    {list_typed_choices(draft, name)}", err=True)
+        try:
+            draft = read_typed_answer(draft, name, text)
+        except UsageError as error:
+            output.print_warning(str(error))
+    return draft.options

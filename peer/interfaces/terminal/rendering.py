@@ -143,6 +143,6 @@ def _list_choices(approval: Approval, code: str) -> Iterator[str]:
         if approval.is_correctable:
             yield f'/approve {code} FIELD="VALUE"...  approve it with corrections'
         if scope := approval.details.get("lasting"):
-            values = ", with exactly these values" if approval.fields else ""
+            values = ", within limits that you choose" if approval.fields else ""
             yield f"/always {code}         approve {sanitize_line(scope)}{values}"
     yield f"/deny {code} [REASON]  deny it"

@@ -34,11 +34,17 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_actions
 from peer.interfaces.request_commands import find_joinable_request, run_requests_command
+from peer.interfaces.rule_terms import (
+    RuleDraft,
+    format_label,
+    list_typed_choices,
+    read_typed_answer,
+)
 from peer.interfaces.terminal import rendering
 from peer.interfaces.terminal.editor import Editor, Status, UserInput
 from peer.platform.terminal import is_terminal
 from peer.service.tick.request import request_tick
-from peer.trust.approvals.decisions import decide, find_approval
+from peer.trust.approvals.decisions import check_decision, decide, find_approval
 from peer.trust.approvals.presentation import escape_name, parse_assignments
 from peer.trust.approvals.store import Approval, DecisionOptions
 from peer.trust.policy import show
@@ -295,6 +301,9 @@ class _TerminalView:
         self._status = Status()
         self._approvals: dict[str, Approval] = {}  # The open ones that were printed, by code.
         self._used_codes: set[str] = set()
+        self._rule: tuple[str, RuleDraft] | None = (
+            None  # It takes the typed lines, after `/always`.
+        )
         self._paths: list[str] = []  # The files for the next message.
         self._file_ids: list[str] = []  # The entries that `/save` numbers from 1.
         self._unconfirmed_ids: list[str] = []
@@ -405,6 +414,7 @@ class _TerminalView:
     def _handle(self, typed: UserInput) -> None:
         if typed.action == "wakeup":
             return
+        rule, self._rule = self._rule, None  # Anything but an answer ends its questions.
         if typed.action == "leave":
             self._leave()
         elif typed.action == "cancel":
@@ -415,6 +425,8 @@ class _TerminalView:
             self._notify(self._conversation.cancel())
         elif match := _COMMAND.fullmatch(typed.text):
             self._run_command(match[1] or match[3], match[2] or match[4] or "")
+        elif rule:
+            self._answer_rule(*rule, typed.text)
         else:
             try:
                 self._conversation.send(typed.text, self._paths, typed.status.question)
@@ -430,7 +442,7 @@ class _TerminalView:
             "/detach": lambda _: self._paths.clear(),
             "/save": self._save,
             "/approve": partial(self._decide, approve=True),
-            "/always": partial(self._decide, approve=True, always=True),
+            "/always": self._begin_rule,
             "/deny": partial(self._decide, approve=False),
             "/requests": self._show_requests,
             "/reply": self._reply,
@@ -474,8 +486,7 @@ class _TerminalView:
         for path in self._conversation.save_files(id, _parse_path(directory.strip() or ".")):
             self._notify(f"saved {path}")
 
-    def _decide(self, argument: str, *, approve: bool, always: bool = False) -> None:
-        code, _, reason = argument.partition(" ")
+    def _get_approval(self, code: str) -> Approval:
         if (shown := self._approvals.get(code)) is None:
             for each, approval in self._approvals.items():
                 columns = self._editor.columns
@@ -483,11 +494,61 @@ class _TerminalView:
                 self._editor.print_lines(lines)
             remedy = "use a command from the frame" if self._approvals else "no approval is open"
             raise UsageError("nothing was decided", remedy)
-        options = DecisionOptions(corrections=_parse_corrections(shown, reason) if approve else {})
+        return shown
+
+    def _begin_rule(self, argument: str) -> None:
+        code, _, text = argument.partition(" ")
+        shown = self._get_approval(code)
+        options = DecisionOptions(corrections=_parse_corrections(shown, text))
+        check_decision(shown, approve=True, always=True, options=options)
+        if options.corrections:
+            self._notify(
+                f"you correct {', '.join(map(escape_name, options.corrections))} in this call"
+            )
+        self._ask_about_rule(code, RuleDraft(shown, options.corrections))
+
+    def _ask_about_rule(self, code: str, draft: RuleDraft) -> None:
+        self._rule = code, draft
+        if (name := draft.next_name) is None:
+            self._notify(f"{draft.describe()} Type y to approve and add this rule, or n.")
+            return
+        self._notify(
+            f"{format_label(name)} is {draft.preview_value(name)}. In later calls, allow "
+            f"{list_typed_choices(draft, name)}? Or type n to stop."
+        )
+
+    def _answer_rule(self, code: str, draft: RuleDraft, text: str) -> None:
+        answer = text.strip().lower()
+        if answer in ("n", "no"):
+            self._notify(f"approval {code}: nothing was decided")
+            return
+        if (name := draft.next_name) is not None:
+            self._rule = code, draft  # A mistake leaves the question open.
+            draft = read_typed_answer(draft, name, text)
+        elif answer in ("y", "yes"):
+            self._apply_decision(code, draft.options, approve=True, always=True)
+            return
+        self._ask_about_rule(code, draft)
+
+    def _decide(self, argument: str, *, approve: bool) -> None:
+        code, _, text = argument.partition(" ")
+        shown = self._get_approval(code)
+        options = DecisionOptions(corrections=_parse_corrections(shown, text) if approve else {})
+        self._apply_decision(code, options, approve=approve, reason="" if approve else text)
+
+    def _apply_decision(
+        self,
+        code: str,
+        options: DecisionOptions,
+        *,
+        approve: bool,
+        always: bool = False,
+        reason: str = "",
+    ) -> None:
+        shown = self._get_approval(code)
         current = find_approval(self._host, shown.id)
         if _identify(current) != _identify(shown):
             raise UsageError(f"approval {code} is no longer open, so nothing was decided")
-        reason = "" if approve else reason
         decided = decide(
             self._host, current, approve=approve, reason=reason, always=always, options=options
         )

@@ -1,4 +1,4 @@
-"""The dashboard's forms that decide approvals, correct calls and revoke rules.
+"""The dashboard's forms that decide approvals, correct calls, and add and revoke rules.
 
 A form names an approval by its ID, which stands for the content that the page showed. It names a
 field by its position, because a field's name may contain characters that a browser changes.
@@ -6,12 +6,16 @@ field by its position, because a field's name may contain characters that a brow
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
 from typing import NamedTuple
 
+from peer.channels.approval_messages import apply_corrections
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft, format_label
 from peer.interfaces.views.approvals import describe_next_step
 from peer.interfaces.web import stewards
-from peer.interfaces.web.models import Form, FormResult, choose_next_path
+from peer.interfaces.web.models import Form, FormResult, Page, choose_next_path
 from peer.trust.approvals.decisions import (
     check_decision,
     decide,
@@ -19,7 +23,7 @@ from peer.trust.approvals.decisions import (
     list_approvals,
     select_approval,
 )
-from peer.trust.approvals.fields import is_number
+from peer.trust.approvals.fields import check_maximum, is_number
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, is_rule
 from peer.trust.approvals.presentation import (
     ShownField,
@@ -28,11 +32,12 @@ from peer.trust.approvals.presentation import (
     list_shown_fields,
     parse_edit,
 )
-from peer.trust.approvals.store import NO_OPTIONS, Approval, DecisionOptions
+from peer.trust.approvals.store import NO_OPTIONS, Approval
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 VALUE_PREFIX = "value-"
 _ID_PREFIX = "id-"
+_TERM_PREFIXES = ("allow-", "limit-")
 _MAX_INPUT_CHARS = 32  # A phone shows no more in a one-line input.
 
 
@@ -43,20 +48,27 @@ class FormField(NamedTuple):
         number: Its position among the approval's fields.
         shown: Its escaped name and value.
         editable: The initial text of its input.
-        is_number: Whether a rule can set a maximum for it.
         needs_number: Whether a correction must be a number. The browser then catches a mistake.
     """
 
     number: int
     shown: ShownField
     editable: str
-    is_number: bool
     needs_number: bool
 
     @property
     def is_text(self) -> bool:
         """Whether its input needs several lines."""
         return "\n" in self.editable or len(self.editable) > _MAX_INPUT_CHARS
+
+
+class _Question(NamedTuple):
+    """A field that needs a term: its position, its escaped name and value, and its type."""
+
+    number: int
+    label: str
+    value: str
+    is_number: bool
 
 
 def list_form_fields(approval: Approval) -> list[FormField]:
@@ -67,7 +79,6 @@ def list_form_fields(approval: Approval) -> list[FormField]:
             numbers[shown.name],
             shown,
             format_editable(value),
-            is_number(value),
             type(value) in (int, float),
         )
         for shown in list_shown_fields(approval.fields)
@@ -94,7 +105,8 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
         output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))
         return FormResult(next_path, f"{output}.", command)
     always = approve and bool(form.get("always"))
-    options = _read_options(approval, form, always=always) if approve else NO_OPTIONS
+    draft = RuleDraft(approval, _read_corrections(approval, form) if approve else {})
+    options = (_read_terms(draft, form) if always else draft).options
     decided = decide(
         peer.local, approval, approve=approve, reason=reason, always=always, options=options
     )
@@ -143,19 +155,61 @@ def _parse_decision(decision: str) -> bool:
     return decision == "approve"
 
 
-def _read_options(approval: Approval, form: Form, *, always: bool) -> DecisionOptions:
-    """Return the values that the user has changed, and with `always` the terms of the rule."""
-    corrections, terms = {}, {}
+def build_rule_page(peer: Peer, form: Form, id: str) -> Page:
+    """Return the page that asks for the terms of a rule, or that states the complete rule."""
+    approval = find_approval(peer.local, id)
+    draft = RuleDraft(approval, _read_corrections(approval, form))
+    check_decision(approval, approve=True, always=True, options=draft.options)
+    sentence = problem = ""
+    if form.get("preview") or not draft.fields:
+        try:
+            sentence = _read_terms(draft, form).describe()
+        except UsageError as error:
+            problem = str(error)
+    numbers = {name: number for number, name in enumerate(approval.fields)}
+    values = {
+        "record": apply_corrections(approval, draft.corrections),
+        "corrections": json.dumps(draft.corrections),
+        "questions": [
+            _Question(
+                numbers[name], format_label(name), draft.preview_value(name), is_number(value)
+            )
+            for name, value in draft.fields.items()
+        ],
+        "answers": {key: text for key, text in form.items() if key.startswith(_TERM_PREFIXES)},
+        "sentence": sentence,
+        "problem": problem,
+        "next": choose_next_path(form.get("next", ""), "/"),
+    }
+    return Page("rule.html", "", "A new rule", values)
+
+
+def _read_corrections(approval: Approval, form: Form) -> dict[str, str]:
+    """Return the values that the user has changed, in this form or before the page of a rule."""
+    if "corrections" in form:
+        with suppress(ValueError, TypeError, RecursionError):
+            return {name: str(text) for name, text in dict(json.loads(form["corrections"])).items()}
+        raise UsageError("the form is damaged", "reload the page")
+    corrections = {}
     for number, (name, value) in enumerate(approval.fields.items()):
         edited = form.get(f"{VALUE_PREFIX}{number}")
         if edited is not None and (text := parse_edit(value, edited)) is not None:
             corrections[name] = text
-        terms[name] = form.get(f"allow-{number}") if always else ""
-    return DecisionOptions(
-        corrections=corrections,
-        max_fields=tuple(name for name in terms if terms[name] == "max"),
-        any_fields=tuple(name for name in terms if terms[name] == "any"),
-    )
+    return corrections
+
+
+def _read_terms(draft: RuleDraft, form: Form) -> RuleDraft:
+    """Return a draft with the term of each field, or raise `UsageError` if one is missing."""
+    numbers = {name: number for number, name in enumerate(draft.approval.fields)}
+    for name, value in draft.fields.items():
+        term = form.get(f"allow-{numbers[name]}", "")
+        if term == "max":
+            term = form.get(f"limit-{numbers[name]}", "").strip()
+            check_maximum(name, value, term)
+        elif term not in (EXACT, ANY):
+            raise UsageError(f"{format_label(name)} has no answer", "choose one for each field")
+        draft = draft.answer(name, term)
+    return draft
 
 
 def _describe_outcome(approval: Approval, decided: Approval) -> list[str]:

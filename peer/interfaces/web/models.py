@@ -66,7 +66,8 @@ class Page(NamedTuple):
 
 
 PageBuilder = Callable[[Peer, PageRequest], Page]
-FormHandler = Callable[..., FormResult]  # Takes the peer, the form and the path parameters.
+# Takes the peer, the form and the path parameters. A page is a further step, and changes nothing.
+FormHandler = Callable[..., FormResult | Page]
 # Takes the peer, the query and the path parameters, and returns data and its media type.
 FileHandler = Callable[..., tuple[bytes, str]]
 

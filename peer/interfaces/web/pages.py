@@ -77,6 +77,7 @@ _CORE_PAGES = Pages(
         "/run/{path:path}": operation_forms.submit_form,
         "/agents/{name}/undo/{turn}": agent.submit_undo,
         "/approvals": approvals.decide_selected,
+        "/approvals/{id}/rule": approvals.build_rule_page,
         "/approvals/{id}/{decision}": approvals.decide_approval,
         **actions.FORM_ROUTES,
     },

@@ -52,6 +52,7 @@ from peer.interfaces.web.models import (
     Form,
     FormHandler,
     FormResult,
+    Page,
     PageBuilder,
     PageRequest,
     Pages,
@@ -354,6 +355,9 @@ async def _submit(
                     pages.render_error_page(peer, error, form),
                     _get_status_code(error),
                 )
+            if isinstance(page := result, Page):
+                return HTMLResponse(pages.render_page(peer, lambda *_: page, PageRequest({}, {})))
+            assert isinstance(result, FormResult)
             dashboard.store_form_result(form_id, result)
         path, _, fragment = result.next_path.partition("#")
         path, _, query = path.partition("?")

@@ -107,13 +107,39 @@ def check_options(approval: Approval, options: DecisionOptions, *, always: bool)
     fields = approval.fields | convert_corrections(approval.fields, options.corrections)
     if (options.max_fields or options.any_fields) and not always:
         raise UsageError("--max and --any describe a rule", "add --always")
-    _require_fields(fields, *options.max_fields, *options.any_fields)
-    for name in options.max_fields:
+    _require_fields(fields, *options.any_fields)
+    for name in read_maxima(fields, options).keys() & options.any_fields:
         shown = one_line(name, _NAME_CHARS)
-        if name in options.any_fields:
-            raise UsageError(f"{shown} has both --max and --any", "give one of them")
-        if not is_number(fields[name]):
-            raise UsageError(f"{shown} is not a plain number", "leave out --max, or use --any")
+        raise UsageError(f"{shown} has both --max and --any", "give one of them")
+
+
+def read_maxima(fields: Mapping[str, Any], options: DecisionOptions) -> dict[str, str]:
+    """Return the largest number that a new rule allows for each of the `max_fields`, by name.
+
+    Raises:
+        UsageError: A field does not exist, is no number, or has an invalid limit or two limits.
+    """
+    maxima: dict[str, str] = {}
+    for entry in options.max_fields:
+        # The agent chooses the names, so a field `amount=10` must not capture the limit of another.
+        name, has_limit, limit = entry.rpartition("=")
+        if not has_limit or (name not in fields and entry in fields):
+            _require_fields(fields, entry)
+            name, limit = entry, format_value(fields[entry])
+        _require_fields(fields, name)
+        check_maximum(name, fields[name], limit)
+        if maxima.setdefault(name, limit) != limit:
+            raise UsageError(f"{one_line(name, _NAME_CHARS)} has two limits", "give one of them")
+    return maxima
+
+
+def check_maximum(name: str, value: Any, limit: str) -> None:
+    """Raise `UsageError` unless a rule can limit a field with some value to a number."""
+    shown = one_line(name, _NAME_CHARS)
+    if not is_number(value):
+        raise UsageError(f"{shown} is not a plain number", "allow exactly this value, or any")
+    if not is_number(limit):
+        raise UsageError(f"the limit of {shown} is not a plain number", "use the form 10 or 2.50")
 
 
 def _require_fields(fields: Mapping[str, Any], *names: str) -> None:

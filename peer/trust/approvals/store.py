@@ -22,7 +22,8 @@ class DecisionOptions:
 
     Attributes:
         corrections: The new text of each field that is corrected, by its name.
-        max_fields: The fields for which the new rule also allows a smaller number.
+        max_fields: The fields for which the new rule allows numbers up to a limit, each as
+            `FIELD=LIMIT`, or as `FIELD` if the call's value is the limit.
         any_fields: The fields for which the new rule allows any value.
     """
 
@@ -54,7 +55,8 @@ class Approval(JsonModel):
         reason: The reason for that state.
         at: The time at which it was asked for.
         details: Further JSON values of its kind. `lasting` is a phrase that says what an approval
-            for good would cover. Without it, an approval holds only once.
+            for good would cover. Without it, an approval holds only once. `open_fields` names the
+            fields of a call that its rule never limits.
         is_lasting: Whether the user has approved it for good. A denial that revokes such an
             approval has it too.
         sender: The peer that asks. This and the following attributes are not stored.

@@ -172,7 +172,7 @@ def test_call_on_another_machine_is_corrected_and_bounded_and_its_rule_revoked(
     desk.restart()
     corrected = desk.type("300")
     assert "amount: 300" in corrected.text
-    choices = ("Anything", "Up to this", "Anything", "Approve, the rest exactly")
+    choices = ("Anything", "Up to this", "Anything", "The rest exactly", "Approve and add the rule")
     desk.press(corrected, "Always", *choices)
     assert (desk.bodies, desk.load_rules()) == ([], [])
     [confirmation] = desk.sync()
@@ -187,6 +187,30 @@ def test_call_on_another_machine_is_corrected_and_bounded_and_its_rule_revoked(
     assert len(desk.load_rules()) == 1
     assert len(desk.sync()) == 1
     assert (desk.load_rules(), desk.type("/rules").buttons) == ([], {})
+
+
+def test_typed_limit_bounds_the_rule_and_leaves_the_call_as_it_is(open_desk) -> None:
+    """CALL-37, ASK-22."""
+    desk = open_desk(TelegramServer, is_remote=True)
+    [shown] = desk.call(REFUND)
+    question = desk.press(shown, "Always", "Anything")
+    assert "Up to this" in desk.type("a thousand").buttons
+    desk.restart()
+    stale = desk.press(desk.type("9000"), "Anything", "The rest exactly")
+    assert "up to 9000 " in stale.text
+    desk.type("amount=2000", reply_to=stale)
+    desk.type("1000", reply_to=question)
+    stated = desk.press(stale, "Approve and add the rule")
+    desk.sync()
+    assert (desk.bodies, desk.load_rules()) == ([], [])
+    desk.press(stated, "Approve and add the rule")
+    desk.sync()
+    [rule] = list_rules(desk.shop.host)
+    assert ("up to 1000 " in rule.text, rule.text in stated.text) == (True, True)
+    assert desk.call(REFUND | {"amount": 1000}) == []
+    assert len(desk.call(REFUND | {"amount": 1001})) == 1
+    assert [body["amount"] for body in desk.bodies] == [500, 1000]
+    assert desk.list_agent_mail() == []
 
 
 @pytest.mark.parametrize("service", [TelegramServer, DiscordServer])

@@ -97,6 +97,21 @@ def test_corrected_call_becomes_a_rule_that_is_listed_and_revoked(laptop: Machin
     assert laptop("approve", "--all", "--json").json == []
 
 
+@pytest.mark.costly
+def test_limit_of_a_rule_is_set_apart_from_the_value_of_the_call(laptop: Machine) -> None:
+    """CALL-37."""
+    body = {"order": "A", "amount": 4, "amount=10": 99}
+    id = hold_call(laptop, body)
+    for mistake in ("amount=", "amount=-1", "amount=1e3", "order=5", "sum=5", "amount=9"):
+        laptop("approve", id, "--always", "--max", mistake, "--max", "amount", code=2)
+    laptop("approve", id, "--always", "--max", "amount=10", "--any", "amount", code=2)
+    laptop("approve", id, "--always", "--max", "amount=10", "--any", "order")
+    assert list_calls(laptop) == [("approved", body)]
+    [rule] = laptop("approve", "--all", "--json").json
+    assert "`amount` is a number up to 10 " in rule["text"]
+    assert "`amount=10` is exactly 99" in rule["text"]
+
+
 @pytest.mark.posix
 @pytest.mark.integration
 def test_edit_survives_a_mistake_and_changes_only_the_edited_fields(laptop: Machine) -> None:
@@ -119,11 +134,16 @@ def test_edit_survives_a_mistake_and_changes_only_the_edited_fields(laptop: Mach
 def test_always_asks_about_each_field_at_a_terminal(
     laptop: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    id = hold_call(laptop, {"order": "A", "amount": 5_000, "to": "ann"})
+    id = hold_call(laptop, {"order": "A", "amount": 5_000, "fee": 2, "to": "ann"})
     monkeypatch.setattr("peer.interfaces.cli.commands.approve.is_terminal", bool)
-    laptop("approve", id, "--always", stdin="\nm\na\nm\n\n")  # An order has no maximum.
+    laptop("approve", id, "--always", stdin="m\na\nm\n7.50\ne\ne\n")  # An order has no maximum.
     with laptop.open("clerk") as agent:
         [rule] = load_agent_config(agent.home).connections[0].allow
     assert not isinstance(rule, str)
     terms = [(each.name, each.equals, each.max) for each in rule.fields or ()]
-    assert terms == [("order", None, ""), ("amount", None, "5000"), ("to", "ann", "")]
+    assert terms == [
+        ("order", None, ""),
+        ("amount", None, "5000"),
+        ("fee", None, "7.50"),
+        ("to", "ann", ""),
+    ]

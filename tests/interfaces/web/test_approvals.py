@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import html
+import json
 import re
 from pathlib import Path
 
 import pytest
 
+from peer.agents.connections.store import CallStore
 from tests.support.browser import NEEDS_BROWSER, open_dashboard
 from tests.support.held_calls import create_shop, hold_call
 from tests.support.polling import wait_until
@@ -36,6 +39,31 @@ def test_selected_approvals_are_decided_only_if_all_still_wait(
     assert [row["id"] for row in laptop("approve", "--json").json] == ids[2:]
 
 
+@pytest.mark.costly
+def test_rule_needs_an_answer_for_each_field_and_is_stated_before_it_is_saved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """CALL-37."""
+    laptop = create_shop(tmp_path, monkeypatch)
+    id = hold_call(laptop, {"order": HOSTILE, "amount": 4})
+    web = WebClient(laptop).log_in()
+    page = web.post(f"/approvals/{id}/rule", 200)
+    assert (" checked" in page, ParsedPage(page).active_content) == (False, [])
+    terms = {"allow-0": "exact", "allow-1": "any", "allow-2": "max", "limit-2": "10"}
+    for mistake in ({"allow-1": ""}, {"limit-2": "any"}, {"corrections": "7"}):
+        web.post(f"/approvals/{id}/approve", 400, always="yes", **terms | mistake)
+    page = web.post(f"/approvals/{id}/rule", 200, preview="yes", **terms)
+    assert [row["state"] for row in laptop("approve", "--all", "--json").json] == ["open"]
+    web.post(f"/approvals/{id}/approve", 303, always="yes", **terms)
+    [rule] = laptop("approve", "--all", "--json").json
+    assert "`amount` is a number up to 10 " in rule["text"]
+    assert rule["text"] in html.unescape(page)
+    with laptop.open("clerk") as agent:
+        assert [json.loads(call.data)["amount"] for call in agent.home[CallStore].list_open()] == [
+            4
+        ]
+
+
 @pytest.mark.integration
 @NEEDS_BROWSER
 def test_call_is_corrected_in_a_browser_and_its_rule_is_revoked(
@@ -54,17 +82,21 @@ def test_call_is_corrected_in_a_browser_and_its_rule_is_revoked(
             browser.find("[name=value-1]").send_keys("\nKay")
             browser.find("[name=value-2]").send_keys("\b")
             assert not browser.find(".approval [form=selection]").is_selected()
-            browser.find("[name=always]").send_keys(" ")
-            browser.find("[name=allow-2]").send_keys("At")
-            browser.find("[name=allow-1]").send_keys("An")
             browser.check_layout("correction")
-            browser.press("Approve")
+            browser.press("Correct, then add a rule…", ".terms")
+            for number, term in enumerate(("exact", "any", "max", "exact", "exact", "exact")):
+                browser.find(f"[name=allow-{number}][value={term}]").send_keys(" ")
+            browser.find("[name=limit-2]").send_keys("700")
+            browser.check_layout("terms")
+            browser.press("Show the rule", ".rule")
+            browser.check_layout("rule")
+            browser.press("Approve and add the rule")
             browser.check_layout("corrected")
             wait_until(lambda: laptop("tick").exit_code == 0 and requests)
             [body] = [{name: request[name] for name in [*request][:-2]} for request in requests]
             assert body == {"text": f"{LETTER}\nKay", "amount": 500, **untouched}
             [rule] = [row for row in laptop("approve", "--all", "--json").json if not row["fields"]]
-            assert ("500" in rule["text"], "Dear Ann" in rule["text"]) == (True, False)
+            assert ("up to 700" in rule["text"], "Dear Ann" in rule["text"]) == (True, False)
             browser.visit("/agents/clerk")
             browser.check_layout("rules")
             browser.press("Revoke")

@@ -57,7 +57,7 @@ PREVIEW_LINES = 6
         "peer approve",
         "peer approve k3vab2c7 q7rmz2ab",
         "peer approve k3vab2c7 --set amount=500",
-        "peer approve k3vab2c7 --always --max amount --any order",
+        "peer approve k3vab2c7 --always --max amount=50 --any order",
         'peer approve k3vab2c7 --deny --reason "not before the review"',
     ],
 )
@@ -70,7 +70,11 @@ PREVIEW_LINES = 6
 @click.option("--edit", is_flag=True, help="Correct a call in $VISUAL or $EDITOR")
 @click.option("--always", is_flag=True, help="Also add a rule that allows such calls")
 @click.option(
-    "--max", "max_fields", metavar="FIELD", multiple=True, help="Let the rule allow less too"
+    "--max",
+    "max_fields",
+    metavar="FIELD[=LIMIT]",
+    multiple=True,
+    help="Let the rule allow up to LIMIT, or this value",
 )
 @click.option(
     "--any", "any_fields", metavar="FIELD", multiple=True, help="Let the rule allow any value"
