@@ -12,7 +12,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from contextlib import suppress
 from functools import partial
 
@@ -38,7 +37,7 @@ from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_cau
 from peer.agents.turns.requests import find_replied_request, move_input, open_request, sort_queue
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
-from peer.agents.turns.unread import is_mail_run
+from peer.agents.turns.unread import is_chat_line, is_from_requester, is_mail_run
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import get_agent_directory
@@ -91,6 +90,11 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
             is_new = selected.journal_id is None
             cause = move_input(peer, selected, turn.request_id) if is_new else selected
             apply_event(peer, cause._replace(turn_id=turn.id, journal_id=turn.journal_id), "begin")
+        # A reply that has not fit into the turn stays with its note.
+        merged_ids = {cause.request_id for cause in inputs if cause.journal_id is None}
+        for request_id in merged_ids - {"", turn.request_id}:
+            for cause in peer.home[TurnStore].list_request_causes(request_id):
+                move_input(peer, cause, turn.request_id)
     return turn
 
 
@@ -115,7 +119,7 @@ def _select_inputs(peer: LocalPeer) -> list[Cause]:
     due = sort_queue(peer, causes.drop_stale_causes(peer, list_due_causes(peer)))
     if not due or due[0].is_isolated:
         return due[:1]
-    first = due[0]
+    first = _prefer_chat_line(peer, due)
     if first.journal_id is not None:  # A repeat or a continuation takes on nothing new.
         return [
             cause
@@ -136,6 +140,17 @@ def _select_inputs(peer: LocalPeer) -> list[Cause]:
     return selected
 
 
+def _prefer_chat_line(peer: LocalPeer, due: list[Cause]) -> Cause:
+    """Return the first input, or the owner's chat line if that would hold a new run's calls."""
+    request = peer.home[TurnStore].find_request(due[0].request_id)
+    if request and not request.requester and due[0].journal_id is None:
+        for cause in due:
+            message = causes.find_cause_message(peer, cause)
+            if message and is_chat_line(message) and is_from_requester(peer, request, message):
+                return cause
+    return due[0]
+
+
 def _select_batch(peer: LocalPeer, first: Cause, fresh: list[Cause]) -> list[Cause]:
     """Return the new inputs of the first one's request, and then the notes that join it."""
     own = [cause for cause in fresh if cause == first or cause.request_id == first.request_id != ""]
@@ -143,9 +158,8 @@ def _select_batch(peer: LocalPeer, first: Cause, fresh: list[Cause]) -> list[Cau
     reminders = [cause for cause in own if cause.routine and not is_mail_run(peer, cause)]
     batch = [cause for cause in own if cause not in reminders[1:]]
     if key := _get_batch_key(peer, first):
-        counts = Counter(cause.request_id for cause in peer.home[TurnStore].list_causes())
-        others = [cause for cause in fresh if cause not in own and counts[cause.request_id] == 1]
-        batch += [cause for cause in others if _get_batch_key(peer, cause) == key]
+        ids = {cause.request_id for cause in fresh if _get_batch_key(peer, cause) == key}
+        batch += [cause for cause in fresh if cause not in own and cause.request_id in ids]
     return batch
 
 
@@ -338,8 +352,12 @@ def _may_split(peer: LocalPeer, turn: TurnRecord, inputs: list[Cause]) -> bool:
         return False
     if peer.home[CallStore].list_in_journal(turn.journal_id):
         return False
-    own = [cause for cause in inputs if _belongs_to_request(peer, cause, turn.request_id)]
-    return own in ([], inputs[:1])
+    parts = peer.home[TurnStore].list_request_causes(turn.request_id)
+    return not any(
+        _belongs_to_request(peer, cause, turn.request_id)
+        for cause in parts
+        if cause.parent_turn is None and cause != inputs[0]
+    )
 
 
 def _belongs_to_request(peer: LocalPeer, cause: Cause, request_id: str) -> bool:

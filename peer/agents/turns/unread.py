@@ -80,15 +80,18 @@ def list_unread(agent: LocalPeer, turn: TurnRecord, after_turn_id: int = 0) -> l
     ]
     candidates += store.list_later_causes(after_turn_id) if after_turn_id else []
     given = {(row["kind"], row["id"]) for row in json.loads(turn.causes)}
+    # The parts of a split batch are requests of their own, but can continue together.
+    inputs = store.list_inputs(turn.journal_id)
+    served_ids = {each.request_id for each in inputs if (each.kind, each.subject) in given}
     return [
         cause
         for cause in dict.fromkeys(candidates)
-        if (cause.kind, cause.subject) not in given and _may_correct(agent, request, cause)
+        if (cause.kind, cause.subject) not in given
+        if _may_correct(agent, request, cause, is_own=cause.request_id in {request.id, *served_ids})
     ]
 
 
-def _may_correct(agent: LocalPeer, request: Request, cause: Cause) -> bool:
-    is_own = cause.request_id == request.id
+def _may_correct(agent: LocalPeer, request: Request, cause: Cause, *, is_own: bool) -> bool:
     if cause.kind != "message":
         return is_own and is_mail_run(agent, cause)
     if (message := find_message(agent, cause.subject)) is None:

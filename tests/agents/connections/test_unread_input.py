@@ -18,6 +18,7 @@ from peer.bus.mail.attachments import make_file_source
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.interfaces.conversation import send_to_agent
 from peer.trust.approvals.decisions import list_pending
+from soma_protocol import HOUR_MS
 from soma_protocol.messages import Answer, Note, Question
 from soma_protocol.records import replace
 from soma_registry import layout
@@ -98,6 +99,26 @@ def test_owners_chat_line_holds_the_call_of_a_routine(till: Till) -> None:
     till.begin_next_turn()
     write(till, "desk", CHAT)
     assert till.call().state == "held"
+
+
+def test_owners_chat_line_is_served_before_an_older_run_that_it_would_hold(till: Till) -> None:
+    """REQUEST-6."""
+    till.office.end_turn()
+    configure_agent(till.agent, every="never", routines=(Routine(name="fee", text="Pay."),))
+    till.office.tick()
+    run_by_hand(till.agent, "fee")
+    till.office.tick(2 * HOUR_MS)
+    line_id = write(till, "kay", CHAT)
+    till.begin_next_turn()
+    assert list_inputs(till) == [line_id]
+
+
+def test_reply_that_does_not_fit_into_a_batch_holds_its_calls(till: Till) -> None:
+    till.office.end_turn()
+    ids = [till.office.receive("kay", text) for text in ("Refund order 6.", "Refund order 7.")]
+    till.office.receive("kay", "Stop. " * 6_000, re=ids[1])
+    till.begin_next_turn()
+    assert (list_inputs(till), till.call().state) == (ids, "held")
 
 
 def test_new_turn_has_all_waiting_messages_of_its_request_also_after_failures(till: Till) -> None:

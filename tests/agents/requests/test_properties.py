@@ -1,0 +1,178 @@
+"""Corrections, batches and faults in any order make no change twice, and none past a correction."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections import Counter
+from contextlib import suppress
+from typing import NamedTuple
+
+import pytest
+
+from peer import Call, CallError, CallPendingError, Peer, Turn, TurnMessage
+from peer.agents.connections.approvals import decide_call
+from peer.agents.connections.clients import send_approved_calls
+from peer.agents.connections.store import CallStore
+from peer.agents.connections.transport import NoReplyError, Reply
+from peer.agents.runner import lifecycle
+from peer.agents.turn import run_turn_in_process
+from peer.agents.turns.limits import resume_agent
+from soma_protocol.messages import Note, Question
+from soma_protocol.records import replace
+from tests.support.agents.office import Office, configure_agent
+from tests.support.agents.till import SHOP
+from tests.support.turns import AcceptingService
+
+MACHINES = {"kay": ("kay", "desk"), "ben": ("ben",)}
+STEP_COUNT = 30
+MAX_ROUNDS = 80
+
+
+class Killed(BaseException):
+    """The process of a turn has died."""
+
+
+class Order(NamedTuple):
+    """A refund that a person has asked for, in some messages."""
+
+    requester: str
+    message_ids: list[str]
+
+
+class Shop(AcceptingService):
+    """People, their agent and its service. The agent ignores corrections, and only records them.
+
+    Attributes:
+        unread: The order of each correction that no turn has been given, by its id.
+        refunds: The idempotency keys with which the service has got each order's refund.
+        violations: The descriptions of the broken promises.
+    """
+
+    def __init__(self, office: Office, seed: int) -> None:
+        self.office = office
+        self.random = random.Random(seed)
+        self.orders: list[Order] = []
+        self.unread: dict[str, int] = {}
+        self.refunds: dict[int, set[str]] = {}
+        self.violations: list[str] = []
+        self.fault_rate = 0.25
+        shop = replace(SHOP, idempotent=True)
+        configure_agent(office.agent, every="never", max_turns=10_000, connections=(shop,))
+
+    def is_unlucky(self) -> bool:
+        return self.random.random() < self.fault_rate
+
+    def write(self, author: str, body: Note | Question, parent_id: str | None = None) -> str:
+        return self.office.network.send(author, "clerk", body, re=parent_id, thread=parent_id).ids[
+            0
+        ]
+
+    def ask(self) -> None:
+        """Ask for a refund with a question, or with two notes that each name the order."""
+        requester, text = self.random.choice([*MACHINES]), f"Refund order {len(self.orders)}."
+        bodies = self.random.choice(
+            [[Question(text=text)], [Note(text=text), Note(text=f"{text}!")]]
+        )
+        self.orders.append(Order(requester, [self.write(requester, body) for body in bodies]))
+
+    def correct(self) -> None:
+        """Stop one of the latest orders with a reply or a chat line, from any machine."""
+        number = self.random.choice(range(len(self.orders))[-3:])
+        order = self.orders[number]
+        author = self.random.choice(MACHINES[order.requester])
+        if self.random.random() < 0.3:
+            message_id = self.write(author, Question(text="Stop.", is_chat=True))
+        else:
+            message_id = self.write(
+                author, Note(text="Stop."), self.random.choice(order.message_ids)
+            )
+        self.unread[message_id] = number
+
+    def send(self, call: Call, idempotency_key: str) -> Reply:
+        [stored] = [
+            each
+            for each in self.office.agent.home[CallStore].list_open()
+            if each.state == "sending"
+        ]
+        number = int(call.path.rpartition("/")[2])
+        if not stored.decided_by and number in self.unread.values():
+            self.violations.append(f"order {number} is refunded past an unread correction")
+        self.refunds.setdefault(number, set()).add(idempotency_key)
+        if self.is_unlucky():
+            raise NoReplyError("the reply is lost")
+        return super().send(call, idempotency_key)
+
+    def take_turn(self, turn: Turn) -> str:
+        continued = filter(None, (cause.message for cause in turn.briefing.causes))
+        messages: list[TurnMessage] = [*turn.messages, *continued]
+        for message in messages:
+            self.unread.pop(message.id, None)
+        for number in sorted(
+            {*re.findall(r"order (\d+)", " ".join(each.text for each in messages))}
+        ):
+            self.meet_fault()
+            if self.is_unlucky():
+                self.correct()
+            with suppress(CallError, CallPendingError):
+                turn.call("shop", "POST", f"/refunds/{number}")
+        self.meet_fault()
+        return "Done."
+
+    def meet_fault(self) -> None:
+        if self.is_unlucky():
+            raise self.random.choice([Killed, RuntimeError])
+
+    def work(self) -> bool:
+        """Let the agent take a turn, sometimes before the delay of a repeat has passed."""
+        self.office.tick(self.random.choice([0, 10_000]))
+        try:
+            turn = run_turn_in_process(
+                self.office.agent, self.take_turn, Peer.from_local, lambda _: self
+            )
+        except Killed:
+            self.office.end_turn(error="killed", is_killed=True)
+            return True
+        return turn is not None
+
+    def send_due_calls(self) -> None:
+        send_approved_calls(self.office.agent, lambda _: self)
+
+    def decide(self) -> None:
+        """Approve each waiting call, unless the service has made its refund."""
+        for call in self.office.agent.home[CallStore].list_open():
+            if call.state in ("held", "unknown"):
+                is_made = int(call.path.rpartition("/")[2]) in self.refunds
+                decide_call(self.office.agent, call, approve=not is_made)
+                self.send_due_calls()
+
+    def finish(self) -> None:
+        """Work without faults until nothing is left."""
+        self.fault_rate = 0
+        for _ in range(MAX_ROUNDS):
+            resume_agent(self.office.agent)
+            self.send_due_calls()
+            self.decide()
+            self.office.tick(10_000)
+            if not (self.work() or lifecycle.may_begin_turn(self.office.agent)):
+                return
+        raise AssertionError("the work does not end")
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 30))]
+)
+def test_each_refund_is_made_once_and_never_unasked_past_a_correction(
+    office: Office, seed: int
+) -> None:
+    """CAUSE-2, CAUSE-3, CALL-3, CALL-14, CALL-36."""
+    shop = Shop(office, seed)
+    shop.ask()
+    steps = [shop.ask, shop.correct, shop.work, shop.send_due_calls, shop.decide]
+    for step in shop.random.choices(steps, weights=[3, 2, 10, 2, 1], k=STEP_COUNT):
+        step()
+    shop.finish()
+    assert (shop.violations, shop.unread) == ([], {})
+    counts = Counter({number: len(keys) for number, keys in shop.refunds.items()})
+    assert counts == dict.fromkeys(range(len(shop.orders)), 1)
