@@ -148,7 +148,7 @@ def test_only_a_known_trailing_quotation_is_removed(desk: MailDesk) -> None:
     desk.deliver(f"Any news?{heading}> Is the flat free from the third of May?", first)
     desk.deliver(f"See below.{heading}> You promised a discount.", first)
     desk.run(2)
-    known, altered = (briefing.messages[0].text for briefing in desk.briefings[1:])
+    known, altered = (message.text for message in desk.briefings[1].messages)
     assert ("Any news?" in known, "third of May" in known) == (True, False)
     assert "discount" in altered
 

@@ -247,9 +247,9 @@ def test_conversation_is_not_resumed_for_a_part_of_its_batch(rig: Rig) -> None:
     rig.events["first"] = [EngineEvent(session="s"), FAILURE]
     for text in ("One.", "Two."):
         rig.team.api().send("clerk", text)
-    rig.take_turn()
-    rig.take_turn()
-    assert [job["resumed"] for job in rig.jobs] == [False, False]
+    for _ in range(3):
+        rig.take_turn()
+    assert [job["resumed"] for job in rig.jobs] == [False, True, False]
 
 
 def test_conversation_is_not_resumed_after_its_instructions_have_changed(rig: Rig) -> None:
