@@ -49,14 +49,12 @@ UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 MAX_LINKED_ANSWER_BYTES = 8_000
 _REPORT_DELAY_MS = 60_000  # For the next turn to report a refused call together with its answer.
-_SILENT_TEXTS = ("", NO_REPLY, HEARTBEAT_OK)
 _ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
-# Code is matched first, and kept. A marker begins a sentence, or ends the text without a full stop.
-_STRAY_MARKER = r"""(?msx) (?P<code>```.*?```)
-    | (?:^|(?<=[.!?]\ )|(?<=\u3002)) [*_`(\[]{0,2} (?:WORDS) [*_`)\]]{0,2} \.?
-      (?: [ \t\r]*+$\n? | \ (?:[-\u2013\u2014]\ |(?=[A-Z])) )
-    | (?<=[\w)%]) \ (?!UNKNOWN) (?:WORDS) \s*+\Z"""
+# Code is matched first, and kept.
+_MARKER_LINE = (
+    r"(?ms)(?P<code>```.*?(?:```|\Z))|^[ \t]*+[*_`]{0,2}(?:WORDS)[*_`.]{0,3}[ \t\r]*+$\n?"
+)
 
 
 class Reader(NamedTuple):
@@ -230,20 +228,18 @@ def settle_other_questions(peer: LocalPeer, reader: Reader, requests: Sequence[C
 
 def is_silent(text: str) -> bool:
     """Return whether a final text says that there is nothing to send."""
-    return text.strip(_MARKUP) in _SILENT_TEXTS
+    return not text.strip() or text.strip(_MARKUP) in (NO_REPLY, HEARTBEAT_OK)
 
 
 def remove_markers(text: str, words: Sequence[str] = (NO_REPLY, HEARTBEAT_OK)) -> str:
-    """Remove the reserved words that stand beside the sentences of a text, outside its code.
+    """Remove each reserved word that is alone on its line, outside a text's code (BRIEF-5).
 
     A text that consists of such words becomes the first of them.
     """
     if not (found := [word for word in words if word in text]):
         return text
-    pattern = re.compile(_STRAY_MARKER.replace("WORDS", "|".join(found)))
-    rest = text
-    for _ in range(2):  # Removing one may leave another at the start of a sentence.
-        rest = pattern.sub(lambda match: match["code"] or "", rest)
+    pattern = re.compile(_MARKER_LINE.replace("WORDS", "|".join(found)))
+    rest = pattern.sub(lambda match: match["code"] or "", text)
     return text if rest == text else rest.strip() or min(found, key=text.index)
 
 
@@ -298,7 +294,7 @@ def remove_own_ids(peer: LocalPeer, turn: TurnRecord, text: str) -> str:
     def is_own_id(word: str) -> bool:
         if not _ID.fullmatch(word):
             return False
-        if any(known.startswith(word) for known in ids):
+        if any(known.startswith(word) and _ID.fullmatch(known) for known in ids):
             return True
         with suppress(SomaError):  # An alert that is still open is not in the journal.
             return bool(peer.home.messages.get(word).is_local)

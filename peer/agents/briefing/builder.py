@@ -90,6 +90,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     """
     # Every tick of an agent imports this module, and most start no turn.
     from peer.agents.briefing.insights import select_insights
+    from peer.agents.briefing.last_report import find_last_report
     from peer.agents.briefing.memories import add_memories
     from peer.agents.briefing.requests import list_open_requests
     from peer.agents.briefing.team import list_team
@@ -139,6 +140,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         audience=name_insight_readers(peer, is_exported=config.exports_insights),
         journal=journal,
         checklist=checklist,
+        last_report=find_last_report(peer, given),
         offers=keep_first("offers", _list_offers(peer) if is_scheduled else (), MAX_OFFERS),
         routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
         proposals=keep_first("proposals", list_current_proposals(peer), MAX_PROPOSALS),

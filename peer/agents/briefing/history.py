@@ -60,7 +60,7 @@ def _collect_quoted_ids(briefing: TurnBriefing) -> set[str]:
     """Return the ids of the mails, and of the messages that are quoted with the turn's causes."""
     messages = [*briefing.messages, *list_continued_messages(briefing)]
     rows = [*briefing.mail_history, *(row for message in messages for row in message.history)]
-    return {row.id for row in rows} | {message.id for message in messages}
+    return {row.id for row in (*rows, *messages, briefing.last_report) if row}
 
 
 def format_journal_turns(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:

@@ -88,7 +88,7 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
 
 def _iter_shown_texts(briefing: TurnBriefing) -> Iterator[str]:
     """Yield the texts that a briefing has anyway, however much of it has to be left out."""
-    yield from (mail.text for mail in briefing.mail_history)
+    yield from (row.text for row in (*briefing.mail_history, briefing.last_report) if row)
     for message in (*briefing.messages, *filter(None, (row.message for row in briefing.causes))):
         yield message.text
         yield from (entry.text for entry in message.history)

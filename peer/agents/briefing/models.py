@@ -387,6 +387,7 @@ class TurnBriefing(JsonModel):
         journal: The earlier turns that served the same request, oldest first.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         offers: In such a turn, the requests that the agent can claim, the most urgent first.
+        last_report: In a routine's turn, the last note that it has sent to the owner, or None.
         routines: The next routines and reminders. Their texts may be cut.
         proposals: The proposed changes that are unfinished, or were decided recently.
         open_alerts: The warnings and critical alerts that it has raised and not resolved.
@@ -434,6 +435,7 @@ class TurnBriefing(JsonModel):
     offers: Sequence[TurnOffer] = ()
     held_calls: Sequence[HeldCall] = ()
     mail_history: Sequence[QuotedMessage] = ()
+    last_report: TurnMemory | None = None
 
     @property
     def is_restricted(self) -> bool:

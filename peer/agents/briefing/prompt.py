@@ -180,6 +180,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
         for name, rows in optional.items()
     }
     frame = replace(briefing, messages=(), checklist="", causes=(), journal=(), memories=())
+    frame = replace(frame, last_report=None)
     frame = replace(frame, mail_history=(), recent_turns=list_other_turns(briefing))
     excess_bytes = len(format_briefing(peer, frame).encode()) - MAX_BRIEFING_BYTES
     dropped: dict[str, list[Row]] = {}
@@ -196,12 +197,6 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
             kept = [row for row in getattr(briefing, name) if row not in rows]
             briefing = replace(briefing, omitted=omitted, **{name: kept})
     return briefing
-
-
-def may_be_caldav(connection: Connection) -> bool:
-    """Return whether a connection's name, address or description suggests CalDAV."""
-    text = f"{connection.name} {connection.url} {connection.description}".lower()
-    return bool(connection.url) and any(word in text for word in ("dav", "alend", "agenda"))
 
 
 def split_briefing(text: str) -> tuple[str, str]:
@@ -337,8 +332,8 @@ def _describe_task(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfig)
 
 
 def _describe_reader(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfig) -> str:
-    # OpenClaw takes NO_REPLY for a missing answer: it asks the model again, and then fails.
-    silence = HEARTBEAT_OK if "openclaw" in config.command.lower() else NO_REPLY
+    # Any command may start OpenClaw, which takes NO_REPLY for a missing answer, and fails.
+    silence = HEARTBEAT_OK if config.command else NO_REPLY
     if not briefing.reader:
         return "Your final text is only logged. If there is nothing to do, send nothing."
     if any(
@@ -412,6 +407,10 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
         else:
             yield f"The routine {run.routine} {occasion}."
             yield from () if is_heartbeat else ("Your owner's request:", quote_request(run.text))
+    if report := briefing.last_report:
+        part = "The start of its" if report.is_part else "Its"
+        yield f"{part} last report, {report.id[:8]} of {format_local_time(peer, report.at)}:"
+        yield quote_untrusted(report.text)
     if briefing.checklist:
         yield "Go through your checklist, HEARTBEAT.md:"
         yield quote_request(briefing.checklist)

@@ -116,7 +116,8 @@ def read_checklist(directory: str) -> str:
             return f"[{CHECKLIST_FILE} is a link, which is not followed; ask your owner for a file]"
     decoded = _decode_beginning(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
     text = re.sub(r"(?s)<!--.*?-->", "", re.sub(r"\r\n?", "\n", decoded.text)).strip()
-    return decoded._replace(text=text).annotate() if re.search(r"(?m)^\s*[^#\s]", text) else ""
+    has_task = re.search(r"(?m)^[ \t]*+(?!#+(?:\s|$))\S", text)
+    return decoded._replace(text=text).annotate() if has_task else ""
 
 
 def read_definition(directory: str) -> bytes:

@@ -15,7 +15,7 @@ from soma_protocol.errors import UsageError
 MAX_ENTRIES = 10_000
 _MAX_IDENTIFIED_BYTES = 100 << 20
 # Browsers, editors and synchronisation programs use these for files that are not finished.
-_TEMPORARY_PREFIXES = (".", "~")
+_TEMPORARY_PREFIXES = (".", "~$")
 _TEMPORARY_SUFFIXES = (".part", ".partial", ".crdownload", ".download", ".tmp", "~")
 
 

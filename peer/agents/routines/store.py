@@ -227,6 +227,20 @@ class RoutineStore(Store):
             name,
         )
 
+    def list_sent_ids(self, name: str, except_journal_id: int, limit: int) -> list[str]:
+        """Return the items of the last `limit` sends of a routine's other runs, newest first."""
+        rows = self._db.read(
+            "SELECT result FROM routine_run CROSS JOIN turn_cause"
+            " ON turn_cause.kind = 'routine' AND turn_cause.subject = routine_run.subject"
+            " CROSS JOIN journal_entry AS entry ON entry.journal_id = turn_cause.journal_id"
+            " WHERE routine = ? AND +entry.kind = 'item' AND entry.journal_id <> ?"
+            " ORDER BY routine_run.due_at DESC, entry.rowid DESC LIMIT ?",
+            name,
+            except_journal_id,
+            limit,
+        )
+        return [item_id for (ids,) in rows for item_id in (ids or "").split()]
+
     def release_events(self, before_ms: int) -> list[str]:
         """Forget the data of the finished events before a time, and return their folders."""
         condition = f"data IS NOT NULL AND due_at < ? AND subject NOT IN ({_UNFINISHED})"

@@ -381,12 +381,7 @@ def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
     """Create a turn's private directory, with its briefing and attachments, or raise `OSError`."""
     from peer.agents.briefing.builder import build_briefing
     from peer.agents.briefing.commands import write_script
-    from peer.agents.briefing.prompt import (
-        CALDAV_SKILL,
-        fit_briefing,
-        format_briefing,
-        may_be_caldav,
-    )
+    from peer.agents.briefing.prompt import CALDAV_SKILL, fit_briefing, format_briefing
 
     parent = os.path.dirname(folder)
     make_private_folder(parent)
@@ -406,7 +401,7 @@ def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
         if not config.engines:
             write_script(folder)
         skill_path = ""
-        if any(map(may_be_caldav, config.connections)):
+        if any(connection.url for connection in config.connections):
             # An engine's sandbox and tools can read only this part of the home.
             skill_path = os.path.join(folder, INPUTS_FOLDER, "caldav.md")
             shutil.copyfile(CALDAV_SKILL, skill_path)

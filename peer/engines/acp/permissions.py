@@ -47,7 +47,8 @@ _ACTIONS = {
 }
 _MAX_REQUEST_CHARS = MAX_QUESTION_CHARS - 400  # The rest is for the question's own sentences.
 _SHELL_SYNTAX = re.compile(r"[;&|<>`$(){}\\\n\r]")
-_CONSENT = re.compile(r"\s*(?:yes|y|allow|ok|okay)(?:[\s.,!]|$)", re.IGNORECASE)
+# It is the whole answer, because further words may be a condition that no code can check.
+_CONSENT = re.compile(r"(?:yes|y|allow|ok|okay)(?:,? please)?[.!]*", re.IGNORECASE)
 
 
 def decide_request(job: Job, call: ToolCall, request: Json) -> Verdict:
@@ -183,7 +184,7 @@ def collect_answers(replies: Iterable[tuple[str | None, str]]) -> dict[str, bool
     for question, text in replies:
         if question is not None:
             key = identify_question(question)
-            answers[key] = answers.get(key, True) and bool(_CONSENT.match(text))
+            answers[key] = answers.get(key, True) and bool(_CONSENT.fullmatch(text.strip()))
     return answers
 
 

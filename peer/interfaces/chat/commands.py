@@ -107,7 +107,7 @@ def _expand(chat: Chat, event: Event, reference: Reference) -> str:
         return f"/stop {reference.agent}"
     if reference.agent:  # Any other word may be the answer to a question.
         return ""
-    if f"/{word}" in (*_ACTIONS, "/status", "/requests", "/help"):
+    if word in ("status", "requests", "help"):  # These change nothing, unlike "cancel" or "resume".
         return f"/{word}"
     is_choice = drafts.list_unaddressed(chat) and word in get_authorization(chat.peer).list_agents()
     return f"/ask {word}" if is_choice else ""

@@ -127,17 +127,16 @@ def test_last_turn_comes_with_the_question_that_it_answered(make_team) -> None:
 @pytest.mark.parametrize(
     ("text", "answer"),
     [
-        ("At nine. NO_REPLY", "At nine."),
         ("At nine\n\n**NO_REPLY**\n", "At nine"),
         ("NO_REPLY\nAt nine.\nHEARTBEAT_OK\nUntil five.", "At nine.\nUntil five."),
-        ("HEARTBEAT_OK - At nine.", "At nine."),
-        ("NO_REPLY At nine NO_REPLY", "At nine"),
-        ("At nine. NO_REPLY NO_REPLY", "At nine."),
-        ("At nine. NO_REPLY Anything else?", "At nine. Anything else?"),
-        ("九点。NO_REPLY", "九点。"),
         *(
             (text, text)
             for text in (
+                "The order has the status NO_REPLY",
+                "I asked twice. NO_REPLY Was the result.",
+                "HEARTBEAT_OK - that is all the log says.",
+                "The states:\n* NO_REPLY\n* SENT",
+                "...",
                 "Is it paid? UNKNOWN",
                 "Status: HEARTBEAT_OK",
                 "NO_REPLY means silence, so I write `NO_REPLY`.",

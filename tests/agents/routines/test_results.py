@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.definition.config import Routine
 from peer.agents.routines.reminders import add_own_routine, remove_routine
 from peer.agents.turn import TurnFunction
 from peer.trust.governance.muting import set_muted
@@ -132,3 +133,18 @@ def test_owner_gets_the_result_for_a_requester_who_is_no_longer_heard(office: Of
     office.end_turn(text=RESULT)
     assert list_replies(office, "ben", question_id) == ["Later."]
     assert office.list_mail("kay") == [Note.kind]
+
+
+def test_routine_is_briefed_with_its_last_report_after_other_work(make_team: MakeTeam) -> None:
+    """ROUTINE-9."""
+    reports = iter(["Oak costs 31.", "NO_REPLY", "Oak costs 32."])
+    team = make_team(clerk=lambda turn: "Fine." if turn.messages else next(reports))
+    team.configure("clerk", routines=(Routine(name="prices", text="Report changes.", every="1h"),))
+    for _ in range(3):
+        for number in range(4):
+            team.api().send("clerk", f"Question {number}?", kind="question")
+            team.run()
+        team.run(1, HOUR_MS)
+    seen = [each.last_report and each.last_report.text for each in team.briefings["clerk"]]
+    assert seen == [*[None] * 9, "Oak costs 31.", *[None] * 4, "Oak costs 31."]
+    assert team.prompts["clerk"][-1].count("Oak costs 31.") == 1

@@ -99,11 +99,17 @@ def test_briefing_names_the_turn_in_every_command(laptop: Machine, started) -> N
     assert str(laptop.base / "helper" / "NOTES.md") in briefing
 
 
-@pytest.mark.parametrize(("run", "word"), [("cat", "NO_REPLY"), ("cat # openclaw", "HEARTBEAT_OK")])
-def test_briefing_asks_for_silence_that_the_runner_accepts(laptop, started, run, word) -> None:
-    laptop("agent", "add", "helper", "--run", run, "--yes")
+def test_any_http_connection_names_the_calendar_skill(laptop, started) -> None:
+    definition = 'run = "cat"\n[connections.termine]\nurl = "https://cloud.test"\n'
+    (laptop.base / "helper" / "agent.toml").write_text(definition)
+    laptop("agent", "add", "helper", "--yes")
+    assert "caldav.md" in Path(begin_turn(laptop), launcher.BRIEFING_FILE).read_text()
+
+
+def test_briefing_asks_a_command_for_the_silence_that_openclaw_accepts(laptop, started) -> None:
+    laptop("agent", "add", "helper", "--run", "cat", "--yes")
     briefing = Path(begin_turn(laptop), launcher.BRIEFING_FILE).read_text()
-    assert re.findall("NO_REPLY|HEARTBEAT_OK", briefing) == [word]
+    assert re.findall("NO_REPLY|HEARTBEAT_OK", briefing) == ["HEARTBEAT_OK"]
 
 
 def test_command_is_spelled_out_where_its_script_cannot_run(laptop: Machine, started) -> None:

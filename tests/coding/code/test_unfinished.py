@@ -95,24 +95,15 @@ def test_work_from_before_a_return_is_no_new_change(
 
 
 @pytest.mark.parametrize(
-    ("message", "expected"),
-    [
-        ("All tests pass. Would you like me to update the guide too?", None),
-        ("Fixed. Anything else?", None),
-        ("One module is done. Do you want me to convert the others too?", "question"),
-        ("Which rate applies? Want me to also round it?", "question"),
-        ("Should discounts also apply to shipping?", "question"),
-    ],
+    "message", ["Fixed. Anything else?", "The API is ported. Want me to port the client too?"]
 )
-def test_an_offer_of_extra_work_passes_only_after_a_reminder(
-    message: str, expected: str | None
-) -> None:
+def test_a_question_goes_to_the_submitter_whatever_its_words(message: str) -> None:
     outcome = AttemptOutcome(
         result=message, ending="message", metadata=ResultMetadata(changed=("a",))
     )
     state = WorkspaceState(mirror="")
     assert find_shortfall(outcome, state, []) == "question"
-    assert find_shortfall(outcome, state, [], reminded_of="question") == expected
+    assert find_shortfall(outcome, state, [], reminded_of="question") == "question"
 
 
 def test_a_long_message_keeps_its_closing_question() -> None:

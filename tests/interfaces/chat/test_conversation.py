@@ -153,6 +153,14 @@ def test_stop_ends_a_waiting_turn_and_starts_none(make_chat) -> None:
     assert chat.team.briefings["books"][-1].messages[0].kind == "question"
 
 
+@pytest.mark.parametrize("word", ["cancel", "Pause", "resume"])
+def test_command_without_its_slash_is_an_answer(make_chat, word: str) -> None:
+    chat = make_chat(books=ask_owner)
+    chat("start")
+    chat(word)
+    assert chat.team.list_texts("books")[:2] == [["start"], [word]]
+
+
 def test_stop_gets_one_reply_that_names_the_work_and_keeps_the_last_agent(make_chat) -> None:
     """NOTIFY-10."""
     chat = make_chat(books=lambda turn: turn.ask(OWNER, "Which?") and None, clerk=shout)

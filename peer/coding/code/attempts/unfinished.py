@@ -53,14 +53,6 @@ _QUESTION = re.compile(
     r"|\bplease (?:confirm|clarify|advise|choose|specify)\b"
     r"|\b(?:let me know|tell me) (?:which|whether|how you)\b"
 )
-_OFFER = re.compile(
-    r"(?i)\b(?:would you like|want) me to [^?\n]{0,100}\b(?:also|too|as well)\b[^?\n]{0,100}\?"
-    r"|\banything else\b[^?\n]{0,60}\?"
-)
-_PARTIAL_WORK = re.compile(
-    r"(?i)\b(?:rest|remain\w*|others?|continue|proceed|finish|first|only|half|partial\w*|still|yet"
-    r"|so far|started|began)\b"
-)
 
 
 def find_shortfall(
@@ -93,8 +85,6 @@ def find_shortfall(
         return None
     if returns_since_change or not outcome.metadata.changed:
         return "no_change"
-    if reminded_of == "question" and _only_offers_more(outcome.result):
-        return None
     if reminded_of in ("question", "cut_off"):  # Only `finish` shows that the change is complete.
         return reminded_of
     return "question" if ends_in_question(outcome.result) else None
@@ -109,12 +99,6 @@ def ends_in_question(message: str) -> bool:
         if not _TRAILING_PARAGRAPH.match(paragraph):
             break
     return False
-
-
-def _only_offers_more(message: str) -> bool:
-    """Return whether a message offers extra work, but neither asks more nor admits to a gap."""
-    remainder, offers = _OFFER.subn("", message[-_EXAMINED_CHARS:])
-    return bool(offers) and not (_PARTIAL_WORK.search(message) or _QUESTION.search(remainder))
 
 
 def describe_reminder(shortfall: Shortfall, state: WorkspaceState) -> str:

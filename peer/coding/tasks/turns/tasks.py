@@ -48,7 +48,6 @@ from peer.home.repository import identify_repository
 from peer.home.secrets import mask_secrets
 from peer.home.text import Row, one_line, truncate
 from peer.home.validation import validate_text
-from peer.knowledge.insights.team_work import measure_overlap
 from peer.platform.shell import quote_argument
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_run_policy
@@ -238,14 +237,14 @@ def _explain_staleness(agent: LocalPeer, turn: TurnRecord, cause: Cause) -> str:
     return ""
 
 
-def _extract_words(text: str) -> frozenset[str]:
-    return frozenset(re.findall(r"\w+", text.casefold()))
+def _extract_words(text: str) -> list[str]:
+    return re.findall(r"\w+", text.casefold())
 
 
 def _refuse_duplicate(
     agent: LocalPeer, host: LocalPeer, turn: TurnRecord, text: str, path: str
 ) -> None:
-    """Raise `UsageError` if a task repeats a recent one, or overlaps work that is under way."""
+    """Raise `UsageError` if a task repeats a recent one, or another peer's, word for word."""
     # A person or a routine may ask for the same work again. Both start a chain, at depth 0.
     is_requested = any(
         (cause.kind == "message" or cause.routine not in ("", HEARTBEAT)) and not cause.depth
@@ -253,9 +252,8 @@ def _refuse_duplicate(
     )
     recent = [] if is_requested else _list_recent_tasks(agent, host)
     for task in (*host.home[TaskStore].list_by_state(OPEN_STATES), *recent):
-        is_similar = not task.is_finished and measure_overlap(text, task.text)
         is_same = _extract_words(text) == _extract_words(task.text)
-        if task.is_own and task.options.repo == path and (is_same or is_similar):
+        if task.is_own and task.options.repo == path and is_same:
             raise RepeatedTaskError(
                 f"the task repeats task {task.id[:8]}, whose state is {task.state}",
                 "do not add it again",
@@ -263,9 +261,9 @@ def _refuse_duplicate(
     repository = identify_repository(path) if path else None
     for work in find_overlapping_work(agent, text, repository=repository):
         # The host's heartbeat is older than its database, which was just searched.
-        if work.peer != host.name:
+        if work.peer != host.name and _extract_words(text) == _extract_words(work.text):
             raise UsageError(
-                f"the task overlaps the work of {work.peer}: {one_line(work.text, 80)}",
+                f"the task repeats the work of {work.peer}: {one_line(work.text, 80)}",
                 f"ask {work.peer} about it",
             )
 

@@ -410,7 +410,7 @@ def test_yes_allows_exactly_the_request_of_the_question_once(harness: AcpHarness
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("answer", ["no", "yesterday you broke it"])
+@pytest.mark.parametrize("answer", ["no", "OK, but not on the live server"])
 def test_any_other_answer_rejects_the_request_and_the_agent_is_told_to_go_on(
     harness: AcpHarness, answer: str
 ) -> None:
