@@ -33,7 +33,7 @@ def fetch_messages(peer: LocalPeer, authors: Collection[str]) -> bool:
     Raises:
         ShareError: The shared folder cannot be read.
     """
-    with get_batching(peer.share).snapshot(allow_cached=True):
+    with get_batching(peer.share).snapshot():
         share = _limit_time(peer).share
         listing = inbox.list_inbox(share, peer.name, lambda page: page.author in authors)
         delivered = [page for page in listing.pages if page.author in authors]
