@@ -116,7 +116,7 @@ def compare_briefings() -> None:
         sources: dict[str, Callable[[str], list[str]]] = {
             "insights": lambda text: [row.text for row in select_insights(agent, [text])[0]],
             "past": lambda text: [
-                row.text for row in add_memories(agent, briefing, [text]).memories
+                row.text for row in add_memories(agent, briefing, [text], None).memories
             ],
         }
         print(f"\nBriefings from {len(sentences):,} sentences: by words / also by meaning")

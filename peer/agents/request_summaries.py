@@ -308,9 +308,7 @@ def _explain_state(
 ) -> str:
     """Return the reason for a failure, or for the delay of a queued request's next attempt."""
     # A limit comes first, because it also holds back a repeat.
-    for cause, reason in (
-        list_limited_events(agent) if state == "queued" and request.routine else ()
-    ):
+    for cause, reason in list_limited_events(agent) if state == "queued" and request.origin else ():
         if cause.request_id == request.id:
             return reason
     inputs = [cause for cause in unfinished if cause.parent_turn is None]

@@ -38,6 +38,7 @@ from peer.agents.routines import reminders
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.runner import lifecycle
 from peer.agents.runner.launcher import TURN_LOCK, locate_calling_turn
+from peer.agents.turns.sight import load_sight
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.agents.workspace.store import ProposedChange
 from peer.home import lock
@@ -348,7 +349,8 @@ class Turn[PeerT]:
         Raises:
             NotFoundError: No such call is open, so it may have been made.
             UsageError: It is approved, or may have been sent.
-            HumanNeededError: This turn serves a colleague, who may not deny it and has not asked.
+            HumanNeededError: This turn serves an outsider or a colleague, who has not asked for it
+                and may not deny it.
         """
         from peer.agents.connections.withdrawal import withdraw_call
 
@@ -519,14 +521,16 @@ class Turn[PeerT]:
 
     def list_routines(self) -> list[RoutineStatus]:
         """Return the agent's routines and reminders, including those that its owner has set."""
-        return list_routines(self._operations.local)
+        local = self._operations.local
+        return list_routines(local, load_sight(local))
 
     def remove_routine(self, name: str) -> None:
         """Remove a routine or reminder that the agent has set.
 
         Raises:
             NotFoundError: None has this name.
-            HumanNeededError: The owner has set it.
+            HumanNeededError: The owner has set it, or this turn serves an outsider or a colleague
+                for whom it was not set.
         """
         reminders.remove_own_routine(self._operations.local, name)
 

@@ -143,6 +143,22 @@ def list_waiting_senders(home: Home) -> set[str]:
     return {address for row in rows for address in row if isinstance(address, str)}
 
 
+class TurnOrigin(NamedTuple):
+    """Whether an agent's running turn serves an outsider, and whether it sees no other request."""
+
+    is_outsiders: bool = False
+    is_confined: bool = False
+
+
+def load_turn_origin(home: Home) -> TurnOrigin:
+    """Return the origin of the running turn. Both fields are false if there is none."""
+    row = home.db.read_one(
+        "SELECT origin <> '', is_confined FROM turn CROSS JOIN request ON request.id = request_id"
+        " WHERE turn.id = (SELECT max(id) FROM turn) AND outcome = 'running'"
+    )
+    return TurnOrigin(*map(bool, row or ()))
+
+
 def is_handover_due(home: Home) -> bool:
     """Return whether an agent was asked to stop for a move, and has not sent its final copy."""
     return home.state.has(state_keys.HANDOVER_TO) and not home.state.has(state_keys.IS_HANDED_OVER)

@@ -61,6 +61,9 @@ class TurnJournal[PeerT](Protocol):
             UsageError: The caller's turn has ended.
         """
 
+    def check_may_change(self, peer: PeerT, message: StoredMessage) -> None:
+        """Raise `HumanNeededError` if the caller is an outsider's turn, and an item other work."""
+
     def was_sent_by_earlier_turn(self, peer: PeerT, item_id: str) -> bool:
         """Return whether the caller is a turn that repeats or continues the one that sent an item.
 

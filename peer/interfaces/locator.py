@@ -16,19 +16,38 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextlib import closing
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.home.agent_facts import find_host_folder
-from peer.home.caller import RESTRICTED_VARIABLE, refuse_restricted_action
-from peer.home.storage import paths
-from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
+from peer.home.agent_facts import find_host_folder, load_turn_origin
+from peer.home.caller import RESTRICTED_VARIABLE, get_turn_path, refuse_restricted_action
+from peer.home.storage import open_home_in, paths
+from soma_protocol.errors import (
+    HomeError,
+    HumanNeededError,
+    NotFoundError,
+    ShareError,
+    UsageError,
+    WrongShareError,
+)
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.home.storage.paths import Identity, IdentityRole
 
 Identities = list[tuple[str, "Identity"]]
+
+
+def _refuse_other_peer(turn_path: str, folder: str) -> None:
+    """Keep an outsider's turn from acting as its owner or as a teammate (ORIGIN-2, ORIGIN-3)."""
+    own = os.path.realpath(os.path.join(turn_path, os.pardir, os.pardir, os.pardir))
+    if own != os.path.realpath(folder) and find_host_folder(own):
+        with closing(open_home_in(own)) as home:
+            if load_turn_origin(home).is_outsiders:
+                raise HumanNeededError(
+                    "a turn that serves an outsider acts only as its agent", "leave out --as"
+                )
 
 
 class Locator:
@@ -95,8 +114,12 @@ class Locator:
         Raises:
             NotFoundError: No peer matches.
             UsageError: Several peers match.
+            HumanNeededError: The caller is an outsider's turn, and the peer is not its agent.
         """
-        return self._select_one("peers", self.name)
+        folder, identity = self._select_one("peers", self.name)
+        if turn_path := get_turn_path():
+            _refuse_other_peer(turn_path, folder)
+        return folder, identity
 
     def identities(self, errors: list[HomeError]) -> Identities:
         """Return the directory and identity of every matching peer.

@@ -34,6 +34,7 @@ from typing import (
     overload,
 )
 
+from peer.home.agent_facts import load_turn_origin
 from peer.home.caller import Caller, get_agent_name
 from peer.home.extension_points import list_manifests
 from peer.interfaces.parameters import Parameter, list_parameters
@@ -44,8 +45,9 @@ if TYPE_CHECKING:
 
 # The user may always call an operation, as a command or from Python. `agent` allows the same to
 # agents. The others add it to the dashboard, the chat, or the tools of one kind of MCP server.
+# `outsider` allows it to an outsider's turn, so the operation must keep to that turn's request.
 ServerKind = Literal["turn", "session", "task"]
-CallerKind = Literal["agent", "form", "chat", ServerKind]
+CallerKind = Literal["agent", "outsider", "form", "chat", ServerKind]
 _AGENT_CALLERS = frozenset(("agent", "turn", "session", "task"))
 _operations: dict[str, Operation[Any, ..., Any]] = {}
 
@@ -202,6 +204,8 @@ class Operation[S, **P, T]:
         is_agent = bool(get_agent_name(getattr(subject, "caller", Caller())))
         if (via and via not in self.callers) or (is_agent and not self.callers & _AGENT_CALLERS):
             raise HumanNeededError(f"only the user can run `peer {self.words}`; ask your user")
+        if is_agent and "outsider" not in self.callers:
+            self._refuse_outsider(subject)
         if unknown := arguments.keys() - {parameter.name for parameter in self.parameters}:
             raise UsageError(f"`peer {self.words}` has no argument {min(unknown)[:40]!r}")
         values = {}
@@ -221,6 +225,15 @@ class Operation[S, **P, T]:
             values[parameter.name] = parameter.validate(value)
         function: Callable[..., Result[T]] = self.function
         return function(subject, **values)
+
+    def _refuse_outsider(self, subject: Any) -> None:
+        """Keep an outsider's turn from changing other work, and a confined one from seeing it."""
+        origin = load_turn_origin(subject.home)
+        if origin.is_confined or (origin.is_outsiders and not self.is_query):
+            raise HumanNeededError(
+                f"a turn that serves an outsider cannot run `peer {self.words}`",
+                "tell your owner, who can ask for that in a new message",
+            )
 
     @property
     def description(self) -> str:

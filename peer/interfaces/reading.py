@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from peer.bus.mail.hooks import MailHooks
 from peer.bus.mail.mailbox import Mailbox, poll_for_changes
 from peer.bus.mail.message import Message
+from peer.home.agent_facts import load_turn_origin
 from peer.home.clock import SystemClock
 from peer.home.extension_points import list_hooks
 from peer.home.storage import state_keys
@@ -127,8 +128,8 @@ def get_message(peer: PeerHandle, id: str) -> Message:
     stored = peer.home.messages.get(id)
     if not (messages := filter_readable(peer, [open_mailbox(peer).to_message(stored)])):
         raise HumanNeededError(
-            f"message {stored.id[:8]} belongs to another session or waits for your user, who "
-            f"can see it with `peer message show {stored.id[:8]}`"
+            f"message {stored.id[:8]} belongs to another session or request, or waits for your "
+            f"user, who can see it with `peer message show {stored.id[:8]}`"
         )
     return messages[0]
 
@@ -178,7 +179,10 @@ def filter_readable(peer: PeerHandle, messages: list[Message]) -> list[Message]:
 
 
 def _exclude_untrusted(peer: PeerHandle, messages: list[Message]) -> list[Message]:
-    """Return the given items, but for an agent without those of untrusted peers (SESS-7)."""
+    """Return the given items, but for an agent without those of untrusted peers (SESS-7).
+
+    A confined turn gets only those of its request (ORIGIN-3).
+    """
     if not (messages and peer.caller.is_agent):
         return messages
     from peer.bus.mail.access import find_readable_ids
@@ -191,6 +195,11 @@ def _exclude_untrusted(peer: PeerHandle, messages: list[Message]) -> list[Messag
 
         nodes = peer.home.nodes.get_many(insights).values()
         hidden -= {node.id for node in filter_trustworthy(peer.local, nodes)}
+    if load_turn_origin(peer.home).is_confined:
+        from peer.agents.turns.sight import load_sight
+
+        sight = load_sight(peer.local)
+        hidden |= {each.id for each in stored if sight and not sight.has_message(peer.local, each)}
     return [message for message in messages if message.id not in hidden]
 
 

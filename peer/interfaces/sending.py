@@ -7,6 +7,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from peer.bus.mail.send import Sent
+from peer.bus.mail.sender import get_turn_journal
 from peer.home.caller import get_turn_path, require_user
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -113,7 +114,10 @@ def _describe_held(sent: Sent) -> str:
 
 
 def check_may_withdraw(peer: LocalPeer, id: str, verb: str) -> None:
-    """Refuse an agent that wants to withdraw an item of its user. Lessons are agents' work."""
+    """Refuse an agent that wants to withdraw an item of its user. Lessons are agents' work.
+
+    Nor may an outsider's turn withdraw an item of other work.
+    """
     from peer.knowledge.hooks import KnowledgeHooks
 
     message = peer.home.messages.get(id)
@@ -124,6 +128,8 @@ def check_may_withdraw(peer: LocalPeer, id: str, verb: str) -> None:
         body = canonical.decode(message.data).get("body") or {}
         if not (message.kind == "insight" and body.get("task")):
             require_user(peer.caller, f"{verb} {message.id[:8]}, which no agent wrote")
+    if journal := get_turn_journal(peer):
+        journal.check_may_change(peer, message)
 
 
 def report_cancelled(cancelled: Cancelled) -> Result[Any]:

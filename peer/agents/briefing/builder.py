@@ -12,6 +12,7 @@ import json
 import os
 from collections.abc import Sequence
 
+from peer.agents.briefing.confinement import confine_briefing
 from peer.agents.briefing.mail import describe_mail, find_sent_mail, list_mail_history
 from peer.agents.briefing.models import (
     HeldCall,
@@ -28,7 +29,6 @@ from peer.agents.briefing.models import (
     TurnOffer,
 )
 from peer.agents.connections.kept_servers import explain_lost_state
-from peer.agents.connections.mail.threads import may_answer_unasked
 from peer.agents.connections.results import CallResult
 from peer.agents.connections.states import describe_outcome
 from peer.agents.connections.store import CALL, CallStore, StoredCall
@@ -45,6 +45,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
+from peer.agents.turns.sight import Sight, load_sight
 from peer.agents.turns.store import HEARTBEAT, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
 from peer.agents.workspace.store import list_current_proposals
@@ -99,6 +100,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     policy = get_authorization(peer).policy
     store = peer.home[TurnStore]
     given = [cause for cause in store.list_causes("pending", "arrived") if cause.turn_id == turn.id]
+    sight = load_sight(peer)
     omitted: dict[str, int] = {}
 
     def keep_first[T](name: str, entries: Sequence[T], limit: int) -> tuple[T, ...]:
@@ -123,6 +125,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
     team, omitted["team"] = list_team(peer, turn.request_id)
+    proposals = list_current_proposals(peer, sight.turn_ids if sight else None)
     sections = {}
     for section in list_sections():
         data = section.build(peer, given)
@@ -142,8 +145,8 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         checklist=checklist,
         last_report=find_last_report(peer, given),
         offers=keep_first("offers", _list_offers(peer) if is_scheduled else (), MAX_OFFERS),
-        routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
-        proposals=keep_first("proposals", list_current_proposals(peer), MAX_PROPOSALS),
+        routines=keep_first("routines", _list_coming_routines(peer, sight), MAX_ROUTINES),
+        proposals=keep_first("proposals", proposals, MAX_PROPOSALS),
         held_calls=keep_first("held_calls", _list_held_calls(peer, turn), MAX_HELD_CALLS),
         mail_history=mail_history,
         goals=[TurnGoal(id=goal.id, text=goal.text) for goal in policy.goals],
@@ -160,7 +163,8 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         request=turn.request_id,
         requests=keep_first("requests", list_open_requests(peer, turn), MAX_REQUESTS),
     )
-    return _count_showings(peer, add_memories(peer, briefing, subjects))
+    briefing = confine_briefing(briefing, sight) if sight else briefing
+    return _count_showings(peer, add_memories(peer, briefing, subjects, sight))
 
 
 def _count_showings(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
@@ -234,10 +238,10 @@ def _list_open_alerts(peer: LocalPeer) -> list[QuotedMessage]:
     ]
 
 
-def _list_coming_routines(peer: LocalPeer) -> list[RoutineStatus]:
+def _list_coming_routines(peer: LocalPeer, sight: Sight | None) -> list[RoutineStatus]:
     routines = [
         RoutineStatus.from_row(routine | {"text": one_line(routine.text, _LINE_CHARS)})
-        for routine in list_routines(peer)
+        for routine in list_routines(peer, sight)
         if routine.set_by != "default"
         if routine.next_at or routine.every or routine.set_by == "owner"
     ]
@@ -301,8 +305,6 @@ def _list_held_calls(peer: LocalPeer, turn: TurnRecord) -> list[HeldCall]:
         for call in reversed(peer.home[CallStore].list_open())
         if call.state == "held"
     ]
-    if may_answer_unasked(peer, turn.request_id):
-        return [row for row in rows if row.request == turn.request_id]
     return sorted(rows, key=lambda row: row.request != turn.request_id)
 
 
@@ -453,6 +455,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
         for cause in given
         if cause.kind in ("message", "alert") and (message := find_message(peer, cause.subject))
     ]
+    stored = _keep_in_sight(peer, stored)
     shown_ids = {message.id for message in stored}
     messages = [*_load_events(peer, given, inputs), *_load_call_results(peer, given, inputs)]
     messages += _load_expert_answers(peer, given)
@@ -490,13 +493,18 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
     return tuple(messages)
 
 
+def _keep_in_sight(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[StoredMessage]:
+    sight = load_sight(peer) if messages else None
+    return [message for message in messages if sight is None or sight.has_message(peer, message)]
+
+
 def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[StoredMessage]:
     trusted_ids = find_allowed_ids(
         peer, Action.SHOW_TEXT, [entry for entry in messages if not entry.is_local]
     )
     return [
         message
-        for message in messages
+        for message in _keep_in_sight(peer, messages)
         # An automatic message of the agent's own may quote an untrusted peer.
         if message.id in trusted_ids or (message.is_local and not message.auto)
         if message.has_content
@@ -544,8 +552,6 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[RecentTurn]
         if turn.outcome != "running"
         if not turn.is_postponed or _list_own_entries(peer, turn)
     ]
-    if may_answer_unasked(peer, current.request_id):
-        turns = [turn for turn in turns if turn.request_id == current.request_id]
     continued = [
         turn for turn in turns if turn.journal_id == current.journal_id and turn.outcome == "done"
     ]

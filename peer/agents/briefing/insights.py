@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from itertools import chain, zip_longest
 
 from peer.agents.briefing.models import TurnInsight
+from peer.home.agent_facts import load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
@@ -67,7 +68,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     rows.sort(key=lambda row: places[row.id])
     with peer.home.transaction(durable=False):
         record_linked_input(peer, nodes)
-        if is_enabled:
+        if is_enabled and not load_turn_origin(peer.home).is_confined:  # It has missed some.
             peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
     return rows, len(nodes) - len(rows)
 

@@ -11,6 +11,7 @@ from peer.agents.definition.directory import CHECKLIST_FILE, INSTRUCTION_FILES, 
 from peer.agents.memory.indexing import index_files, index_history
 from peer.agents.memory.search import iter_memories, select_words
 from peer.agents.memory.store import PassageFilter
+from peer.agents.turns.sight import Sight
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp
@@ -31,7 +32,9 @@ _INSTRUCTION_NAMES = (
 )
 
 
-def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[str]) -> TurnBriefing:
+def add_memories(
+    agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[str], sight: Sight | None
+) -> TurnBriefing:
     """Return a briefing with the best passages for its subjects, such as its messages' texts."""
     index_history(agent)
     omitted = briefing.omitted
@@ -41,7 +44,7 @@ def add_memories(agent: LocalPeer, briefing: TurnBriefing, subjects: Sequence[st
     queries = [*subjects[: _MAX_QUERIES - 1], "\n".join(subjects[_MAX_QUERIES - 1 :])]
     similarity = open_similarity(agent)
     rankings = [
-        iter_memories(agent, query, PassageFilter(), _MAX_RANKED_MATCHES, similarity)
+        iter_memories(agent, query, PassageFilter(), _MAX_RANKED_MATCHES, similarity, sight)
         for query in queries
         if not STOP_WORDS.issuperset(select_words(query))
     ]

@@ -376,6 +376,7 @@ class TurnBriefing(JsonModel):
         role: Its role.
         now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
         request: The id of the request that it serves.
+        is_confined: Whether the turn sees no other request, because a rule can send its replies.
         requests: Its open requests, the latest first. This one is among them if it waits too.
         causes: The reasons for the turn.
         messages: The new messages: any question, then the others, oldest first. In a continuation,
@@ -430,6 +431,7 @@ class TurnBriefing(JsonModel):
     omitted: dict[str, int]
     sections: dict[str, Any]
     request: str = ""
+    is_confined: bool = False
     open_alerts: Sequence[QuotedMessage] = ()
     requests: Sequence[OpenRequest] = ()
     offers: Sequence[TurnOffer] = ()

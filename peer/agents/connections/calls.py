@@ -81,6 +81,7 @@ from peer.agents.definition.rules import hash_rule
 from peer.agents.journal.store import READ, JournalStore
 from peer.agents.turns.limits import MAX_OPEN_CALLS, has_room_for_event_call, is_event_turn
 from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.home.agent_facts import load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line, truncate
 from soma_protocol import DAY_MS, canonical
@@ -202,7 +203,7 @@ class ConnectionClient:
         if stored.state == "sending":
             stored, reply = self._send_stored(stored)
         announce_calls(agent)
-        return attempt.folder.deliver(_build_result(stored, attempt), reply)
+        return attempt.folder.deliver(_build_result(self._agent, stored, attempt), reply)
 
     def _fetch_input(self, call: Call, request_id: str) -> str:
         """Store a request's newest input, and return why some may be missing, or ""."""
@@ -325,7 +326,7 @@ class ConnectionClient:
         else:
             store.save(stored._replace(turn_id=turn.id))
             settle_call(agent, stored)
-        return _build_result(stored, attempt)._replace(is_replayed=True)
+        return _build_result(self._agent, stored, attempt)._replace(is_replayed=True)
 
     def _may_replay(self, stored: StoredCall, turn: TurnRecord, attempt: Attempt) -> bool:
         if stored.state in (*OPEN_STATES, "denied") or stored.is_in_doubt:
@@ -391,7 +392,7 @@ class ConnectionClient:
         parse_readable_fields(self._connection, call)
         count = len(store.list_open())
         if count >= MAX_OPEN_CALLS or (
-            is_event_turn(agent, turn) and not has_room_for_event_call(agent)
+            is_event_turn(agent, turn) and not has_room_for_event_call(agent, turn)
         ):
             raise UsageError(
                 f"the call needs approval, but {count} already wait for that",
@@ -552,7 +553,9 @@ def _refuse_duplicate(agent: LocalPeer, call: Call, turn: TurnRecord) -> CallRes
     return None
 
 
-def _build_result(call: StoredCall, attempt: Attempt) -> CallResult:
+def _build_result(agent: LocalPeer, call: StoredCall, attempt: Attempt) -> CallResult:
+    if load_turn_origin(agent.home).is_confined:  # A rule's values may come from another request.
+        call = call._replace(exceeded_limit="")
     if call.state in OPEN_STATES:  # It may be sent before the attempt asks again.
         attempt.repeatable_ids.add(call.id)
     return CallResult(

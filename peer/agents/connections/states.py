@@ -136,7 +136,8 @@ def store_call(home: Home, call: StoredCall) -> None:
     """Store a call, and describe its state in its journal entry."""
     home[CallStore].save(call)
     if call.state != "sending":  # Without a result, the entry reads as unknown.
-        result = truncate(describe_outcome(call), MAX_JOURNAL_CHARS)
+        # A confined turn reads the journal, and a rule's values may come from another request.
+        result = truncate(describe_outcome(call._replace(exceeded_limit="")), MAX_JOURNAL_CHARS)
         if call.corrected_fields:
             result = f"The approver has corrected {call.corrected_fields} in this call.\n{result}"
             home[JournalStore].set_text(

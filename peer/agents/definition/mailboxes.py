@@ -46,8 +46,9 @@ def list_mailbox_risks(connection: Connection) -> Iterator[str]:
     """Yield the warnings about the rules of a mailbox."""
     if connection.may_send_unasked():
         yield (
-            f"any sender of a mail to {connection.address} can learn what the agent knows, because"
-            " it answers unasked"
+            f"any sender of a mail to {connection.address} can learn what is in the agent's"
+            " instructions, notes, granted folders and other connections, and in those of the"
+            " teammates that it asks, because it answers unasked; other requests are hidden"
         )
     if connection.may_send_unasked(["send"]):
         yield "a mail can mislead it into sending other mails to any address that its rule allows"

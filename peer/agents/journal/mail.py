@@ -14,6 +14,7 @@ from functools import partial
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
+from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
 from peer.bus.mail.sender import find_message, load_readable_head
@@ -57,6 +58,8 @@ class MailJournal(TurnJournal[LocalPeer]):
         """See `TurnJournal`."""
         if (turn := find_calling_turn(peer)) is None:
             return None
+        if re and (parent := find_message(peer, re)):
+            self.check_may_change(peer, parent)
         question = _find_served_question(peer, turn)
         addresses = [address for address, _ in recipients]
         is_reply = (
@@ -82,6 +85,17 @@ class MailJournal(TurnJournal[LocalPeer]):
         served = question if is_reply else None
         is_in_doubt = not is_reply and may_be_begun(peer, turn.journal_id)
         return SendAction(served, earlier_ids, record, bodies, priority, is_in_doubt)
+
+    def check_may_change(self, peer: LocalPeer, message: StoredMessage) -> None:
+        """See `TurnJournal`. A reply is a change too, because it may settle or add to a request."""
+        store = peer.home[TurnStore]
+        turn = find_calling_turn(peer)
+        if turn is None or not store.select_event_requests([turn.request_id]):
+            return
+        request = store.find_request(message.id) or store.find_sending_request(message.id)
+        if request or message.is_local:
+            subject = f"{message.kind} {message.id[:8]}"
+            check_may_end(peer, turn, request.id if request else "", subject)
 
     def was_sent_by_earlier_turn(self, peer: LocalPeer, item_id: str) -> bool:
         """See `TurnJournal`."""

@@ -11,11 +11,11 @@ from os.path import realpath
 from pathlib import PurePath
 from typing import NamedTuple
 
-from peer.agents.connections.mail.threads import may_answer_unasked
 from peer.agents.journal.store import JournalStore
 from peer.agents.memory.indexing import index_files, index_history
 from peer.agents.memory.store import MemoryStore, Passage, PassageFilter
 from peer.agents.peers import iter_hosted_agents
+from peer.agents.turns.sight import Sight, load_callers_sight
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, get_agent_name, get_turn_path
@@ -95,7 +95,8 @@ def _list_records(
     index_history(agent)
     words = select_words(text)
     similarity = open_similarity(agent) if hybrid else None
-    memories = iter_memories(agent, text, wanted, MAX_RANKED_MATCHES, similarity)
+    sight = load_callers_sight(agent)
+    memories = iter_memories(agent, text, wanted, MAX_RANKED_MATCHES, similarity, sight)
     return [
         PrivateRecord(
             id=id,
@@ -126,11 +127,12 @@ def iter_memories(
     wanted: PassageFilter,
     max_ranked: int,
     similarity: Similarity | None,
+    sight: Sight | None,
 ) -> Iterator[Memory]:
     """Yield the passages that match a text and may be recalled, each text once.
 
     The best matches by words and by meaning take turns, because their scores are not comparable.
-    See `MemoryStore.search` for the limit `max_ranked`.
+    See `MemoryStore.search` for the limit `max_ranked`. A confined turn has a `sight`.
     """
     store = agent.home[MemoryStore]
     words = select_words(text)
@@ -142,7 +144,7 @@ def iter_memories(
         for passage in passages:
             earlier = authors[passage.text]
             is_repeated = passage.author in earlier or (earlier and passage.author == agent.address)
-            if not is_repeated and (memory := _open_passage(agent, passage, turn)):
+            if not is_repeated and (memory := _open_passage(agent, passage, turn, sight)):
                 earlier.add(passage.author)
                 yield memory._replace(similarity=cosines.get(passage.id))
 
@@ -150,11 +152,13 @@ def iter_memories(
     return filter(None, chain.from_iterable(zip_longest(*map(iter_new, rankings))))
 
 
-def _open_passage(agent: LocalPeer, passage: Passage, turn: TurnRecord | None) -> Memory | None:
+def _open_passage(
+    agent: LocalPeer, passage: Passage, turn: TurnRecord | None, sight: Sight | None
+) -> Memory | None:
     """Return a passage with its origin, or None if the running turn may not recall it."""
     if passage.source == "item":
         for message in agent.home.messages.get_by_row_ids([int(passage.key)]):
-            if _may_recall(agent, message):
+            if _may_recall(agent, message) and (not sight or sight.has_message(agent, message)):
                 return Memory(
                     message.id, passage._replace(author=message.sender), message.recipient
                 )
@@ -162,10 +166,11 @@ def _open_passage(agent: LocalPeer, passage: Passage, turn: TurnRecord | None) -
     if passage.source == "journal_entry":
         entry = agent.home[JournalStore].find_entry(int(passage.key))
         is_past = entry is not None and not (turn and turn.id == entry.turn_id)
-        if entry and turn and may_answer_unasked(agent, turn.request_id):
-            source = agent.home[TurnStore].find_turn(entry.turn_id)
-            is_past &= source is not None and source.request_id == turn.request_id
-        return Memory(str(entry.turn_id), passage) if entry and is_past else None
+        if entry is None or not is_past or (sight and entry.turn_id not in sight.turn_ids):
+            return None
+        return Memory(str(entry.turn_id), passage)
+    if sight and passage.source != "file" and passage.key not in sight.turn_ids:
+        return None
     return Memory(str(passage.key), passage)
 
 

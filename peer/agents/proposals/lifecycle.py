@@ -28,6 +28,7 @@ from peer.agents.journal.replay import (
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
 from peer.agents.proposals import definitions
 from peer.agents.proposals.admission import needs_terminal_to_admit
+from peer.agents.turns.limits import is_below_event_share, is_event_turn
 from peer.agents.turns.requests import is_asked_by_owner
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.edits import Edit, check_edit, hash_content, plan_edit, read_content
@@ -109,9 +110,9 @@ def propose_change(
         if row is None:
             if failure:
                 raise failure
-            if len(unfinished) >= MAX_OPEN_PROPOSALS:
+            if len(unfinished) >= MAX_OPEN_PROPOSALS or _has_used_share(agent, turn, unfinished):
                 raise UsageError(
-                    f"{MAX_OPEN_PROPOSALS} of your proposals are already waiting",
+                    f"{len(unfinished)} of your proposals are already waiting",
                     "keep this one in your notes until your owner has decided them",
                 )
             diff = details["review"]["text"] if details else check_edit(config, edit).diff
@@ -122,6 +123,13 @@ def propose_change(
             store.save(row)
         record_action(agent, turn, PROPOSAL, arguments, result=row.id, text=row.text.split("\n")[0])
     return describe_proposal(row)
+
+
+def _has_used_share(agent: LocalPeer, turn: TurnRecord, unfinished: list[Approval]) -> bool:
+    """Return whether a turn is an outsider's, and those have used their places (ROUTINE-8)."""
+    turns = [agent.home[TurnStore].find_turn(row.details["turn"]) for row in unfinished]
+    ids = [each.request_id for each in turns if each]
+    return is_event_turn(agent, turn) and not is_below_event_share(agent, ids, MAX_OPEN_PROPOSALS)
 
 
 def _review_request(agent: LocalPeer, turn: TurnRecord, edit: Edit) -> Row:

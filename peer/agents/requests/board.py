@@ -31,6 +31,7 @@ from peer.agents.turns.causes import list_replies
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.new_mail import MAX_NEW_MESSAGES, find_joined_id, has_input, list_new_mail
 from peer.agents.turns.senders import find_approval_id
+from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.states import FINISHED_STATES, RequestState
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.assignments import Assignment, AssignmentStore, normalize
@@ -232,7 +233,8 @@ class _View:
             rows = self._records.read(name, query) if name in self._names else None
             rows = [row for row in rows or () if _is_current(row, assignment)]
             requests += rows or [summarize_assignment(self._viewer, assignment)]
-        return requests
+        sight = load_callers_sight(self._viewer) if self._is_agent else None
+        return [request for request in requests if sight is None or request.id in sight.ids]
 
     def list_unstored(self, stored: Sequence[RequestSummary]) -> Iterator[RequestSummary]:
         """Yield the messages to agents that are not requests in the records yet."""

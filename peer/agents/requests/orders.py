@@ -20,7 +20,7 @@ from peer.agents.requests.signals import follow_assignments
 from peer.agents.runner.control import control_request
 from peer.agents.status import open_local_agents
 from peer.agents.turns.causes import collect_causes
-from peer.agents.turns.limits import is_event_turn
+from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.cancel import cancel_message
@@ -93,14 +93,15 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
 
 
 def _check_child(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> None:
-    """Keep a turn for a teammate or an event from controlling what was started for another peer."""
+    """Keep a turn for a teammate or an outsider from controlling the children of other work."""
     store, turn = agent.home[TurnStore], find_calling_turn(agent)
     served = store.find_request(turn.request_id) if turn else None
     parent = store.find_sending_request(request.id)
+    if turn and served and served.origin:
+        check_may_end(agent, turn, parent.id if parent else request.id, f"request {request.id[:8]}")
     if not (turn and served and parent) or parent.id == served.id:
         return
-    is_allowed = served.is_by_owner or served.requester in ("", parent.requester)
-    if not is_allowed or (parent.requester and is_event_turn(agent, turn)):
+    if not (served.is_by_owner or served.requester in ("", parent.requester)):
         raise HumanNeededError(
             f"only the owner or its parent's requester can {action} request {request.id[:8]}"
         )
@@ -144,8 +145,7 @@ def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderA
         if served and served.id == stored.id:
             raise UsageError("this turn serves that request", "end the turn with your final text")
         is_allowed = not served or served.is_by_owner or stored.requester == served.requester != ""
-        # A mail may continue a person's request, but does not speak for that person.
-        if not is_allowed or (turn and is_event_turn(agent, turn)):
+        if not (is_allowed or (served and served.origin)):  # `_check_child` has checked the latter.
             raise HumanNeededError(
                 f"only the owner or its requester can {action} request {request.id[:8]}"
             )

@@ -14,7 +14,12 @@ from peer.agents.journal.replay import find_calling_turn, record_action, replay_
 from peer.agents.journal.store import JournalStore
 from peer.agents.routines import runs
 from peer.agents.routines.slots import schedule_after
-from peer.agents.routines.status import RoutineStatus, describe_routine, format_local_time
+from peer.agents.routines.status import (
+    RoutineStatus,
+    describe_routine,
+    find_setting_request,
+    format_local_time,
+)
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
 from peer.agents.turns.limits import is_below_event_share, is_event_turn
@@ -22,16 +27,13 @@ from peer.agents.turns.requesters import get_request_depth, report_removed_remin
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import HEARTBEAT, TurnRecord, TurnStore
 from peer.agents.turns.succession import NEXT_RUN, may_be_begun
-from peer.bus.mail.sender import load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone, parse_schedule
 from peer.home.secrets import mask_secrets
-from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import one_line
 from peer.home.validation import parse_duration_ms, validate_text
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.page import ALL
 
 MAX_ROUTINES = 10
 MAX_REMINDERS = 100
@@ -189,20 +191,15 @@ def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) ->
 
 def _is_caused_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
     """Return whether the owner in person wrote each request or answer that has woken a turn."""
+    if peer.home[TurnStore].select_event_requests([turn.request_id]):
+        return False
     authorities = set()
     for cause in peer.home[TurnStore].list_causes("pending", "arrived"):
         message = causes.find_cause_message(peer, cause)
-        is_context = cause.state == "pending" and message and _is_context(message)
+        is_context = cause.state == "pending" and message and causes.is_context(message)
         if cause.turn_id == turn.id and not is_context:
             authorities.add(causes.get_authority(peer, message) if message else "")
     return authorities == {"owner"}
-
-
-def _is_context(message: StoredMessage) -> bool:
-    """Return whether a message has only joined a turn that another cause has started."""
-    head = load_readable_head(message)
-    is_news = message.audience == ALL and message.kind == "note"
-    return head is not None and (is_news or causes.is_passive(message, head))
 
 
 def _describe_addition(peer: LocalPeer, routine: StoredRoutine) -> str:
@@ -219,8 +216,9 @@ def remove_own_routine(peer: LocalPeer, name: str) -> None:
     with peer.home.transaction():
         turn = _get_calling_turn(peer)
         if replay_action(peer, turn, _KIND, arguments) is None:
-            if request_id := runs.get_routine(peer, name).request_id:
-                check_may_end(peer, turn, request_id, f"the reminder {name}")
+            routine = runs.get_routine(peer, name)
+            if routine.set_by == "agent":
+                check_may_end(peer, turn, find_setting_request(peer, routine), name)
             remove_routine(peer, name)
             record_action(peer, turn, _KIND, arguments, result=name, text=f"removed {name}")
 

@@ -9,6 +9,8 @@ from peer.agents.routines.runs import OpenRun, explain_skip, is_idle_heartbeat, 
 from peer.agents.routines.slots import find_run_ms
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle, list_limited_events
+from peer.agents.turns.sight import Sight
+from peer.agents.turns.store import TurnStore
 from peer.home import marks
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
@@ -54,9 +56,25 @@ class RoutineStatus(TypedRow):
     problem: str
 
 
-def list_routines(agent: LocalPeer) -> list[RoutineStatus]:
-    """Return the routines and reminders of an agent of this machine, sorted by name."""
-    return [describe_routine(agent, routine) for routine in agent.home[RoutineStore].list_all()]
+def list_routines(agent: LocalPeer, sight: Sight | None = None) -> list[RoutineStatus]:
+    """Return the routines and reminders of an agent of this machine, sorted by name.
+
+    With the `sight` of a confined turn, these are only those that its request has set.
+    """
+    return [
+        describe_routine(agent, routine)
+        for routine in agent.home[RoutineStore].list_all()
+        if sight is None or find_setting_request(agent, routine) == sight.request_id
+    ]
+
+
+def find_setting_request(agent: LocalPeer, routine: StoredRoutine) -> str:
+    """Return the id of the request whose turn has set a routine or reminder, or ""."""
+    if routine.request_id or routine.set_by != "agent":
+        return routine.request_id
+    turn_id = routine.name.removeprefix("routine-").partition("-")[0]
+    turn = agent.home[TurnStore].find_turn(int(turn_id)) if turn_id.isdecimal() else None
+    return turn.request_id if turn else ""
 
 
 def describe_routine(agent: LocalPeer, routine: StoredRoutine) -> RoutineStatus:

@@ -35,6 +35,7 @@ from peer.agents.turns import causes, linked, outcomes
 from peer.agents.turns.cancellation import drop_outcomes
 from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_causes
 from peer.agents.turns.requests import find_replied_request, move_input, open_request, sort_queue
+from peer.agents.turns.sight import confine_request
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
 from peer.agents.turns.unread import is_chat_line, is_from_requester, is_mail_run
@@ -95,6 +96,7 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
         for request_id in merged_ids - {"", turn.request_id}:
             for cause in peer.home[TurnStore].list_request_causes(request_id):
                 move_input(peer, cause, turn.request_id)
+        confine_request(peer, turn.request_id)
     return turn
 
 
@@ -129,7 +131,9 @@ def _select_inputs(peer: LocalPeer) -> list[Cause]:
             if cause.is_served == first.is_served or cause.turn_id == first.turn_id
         ]
     batch = _select_batch(peer, first, [cause for cause in due if cause.journal_id is None])
-    passive = causes.drop_stale_causes(peer, peer.home[TurnStore].list_causes("passive"))
+    is_confined = confine_request(peer, first.request_id)
+    passive = [] if is_confined else peer.home[TurnStore].list_causes("passive")
+    passive = causes.drop_stale_causes(peer, passive)
     selected: list[Cause] = []
     size = 0
     for cause in [*batch, *passive]:

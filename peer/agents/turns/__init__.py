@@ -13,6 +13,8 @@ model takes part in these decisions, which the modules make in this order:
     outcomes    The answers that a turn waits for, and its one continuation.
     cancellation  The end of a request, and of those that it has started.
     limits      The pauses and daily limits that keep a turn from starting.
+    writers     The part of those limits that one sender of mail may use.
+    sight       The records that a turn sees if a rule can send its replies.
     linked      The questions of linked clusters, each of which gets one restricted turn.
 
 Extensions take part through `hooks`.

@@ -187,7 +187,9 @@ def get_text(message: StoredMessage) -> str:
 
 def get_authority(peer: LocalPeer, message: StoredMessage) -> str:
     """Return `owner`, `teammate` or `automatic`; see `TurnMessage.authority`."""
-    if message.auto:
+    head = load_readable_head(message)
+    # Such a message joins another request's turn, where an outsider's words must be only data.
+    if message.auto or (head and head.origin and is_context(message)):
         return "automatic"
     party = build_classifier(peer).classify_sender(message, Action.WAKE)
     is_from_owner = party in OWNERS and not message.agent
@@ -198,6 +200,13 @@ def is_passive(message: StoredMessage, head: ItemHead) -> bool:
     """Return whether a direct message needs no answer, so that it starts no turn."""
     is_fyi = bool(head.re) and head.priority == FYI_PRIORITY and message.kind != "question"
     return head.auto or is_fyi
+
+
+def is_context(message: StoredMessage) -> bool:
+    """Return whether a message only joins a turn that another cause has started."""
+    head = load_readable_head(message)
+    is_news = message.audience == ALL and message.kind == "note"
+    return head is not None and (is_news or is_passive(message, head))
 
 
 def list_replies(peer: LocalPeer, message: StoredMessage) -> list[StoredMessage]:

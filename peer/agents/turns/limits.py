@@ -9,6 +9,8 @@ from peer.agents.definition.config import EVENT_SHARE, load_agent_config
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnRecord, TurnStore
+from peer.agents.turns.writers import Share, Writers
+from peer.bus.mail.sender import find_message, load_readable_head
 from peer.engines.prices import UNPRICED_RULE
 from peer.home.agent_facts import Guard, describe_absent_directory, is_unconfined_agent
 from peer.home.extension_points import list_hooks
@@ -108,26 +110,56 @@ def list_limited_events(peer: LocalPeer) -> list[tuple[Cause, str]]:
     """Return the pending runs that wait for the events' share of a limit, with why (ROUTINE-8).
 
     An event here is the output of a condition, a file or a mail, because outsiders can cause any
-    number of those. The share also covers the reminders that their requests set.
+    number of those. The share also covers their requests' reminders and children. The writer of a
+    mail has a part of it (ORIGIN-4).
     """
     store = peer.home[TurnStore]
-    runs = [cause for cause in store.list_causes("pending") if cause.routine]
-    event_ids = store.select_event_requests(cause.request_id for cause in runs) if runs else set()
-    if not event_ids:
-        return []
-    reason = ""
-    if not _count_remaining_event_turns(peer):
-        reason = f"its daily turns; raise them with `peer agent add {peer.name} --max-turns N`"
-    elif not _compute_event_budget(peer):
-        reason = f"its daily budget; raise it with `peer agent add {peer.name} --budget DOLLARS`"
-    has_room = has_room_for_event_call(peer)
-    running = store.get_running_turn()
-    return [
-        (cause, f"events have used their {EVENT_SHARE:.0%} of {reason or _HELD_CALLS}")
-        for cause in runs
-        if cause.request_id in event_ids and not (running and cause.turn_id == running.id)
-        if reason or not (has_room or cause.journal_id)  # A continuation may end a held call.
+    pending = store.list_causes("pending")
+    event_ids = store.select_event_requests(cause.request_id for cause in pending)
+    running = store.get_running_turn() if event_ids else None
+    events = [
+        cause
+        for cause in pending
+        if cause.request_id in event_ids and _is_event(peer, cause)
+        if not (running and cause.turn_id == running.id)
     ]
+    if not events:
+        return []
+    turns = [turn for turn in _list_event_turns(peer) if not turn.is_postponed]
+    writers = Writers(peer, event_ids | {turn.request_id for turn in turns})
+    turn_writers = [writers.find(turn.request_id, turn.causes) for turn in turns]
+    costs = [turn.micro_usd + turn.charge for turn in turns]
+    command = f"peer agent add {peer.name}"
+    shares = {
+        f"its daily turns; raise them with `{command} --max-turns N`": Share(
+            [(writer, 1) for writer in turn_writers], _count_remaining_event_turns(peer)
+        ),
+        f"its daily budget; raise it with `{command} --budget DOLLARS`": Share(
+            [*zip(turn_writers, costs, strict=True)], _compute_event_budget(peer)
+        ),
+    }
+    calls = _measure_event_calls(peer)
+
+    def explain_wait(cause: Cause) -> str:
+        # A continuation may end a held call.
+        applied = shares if cause.journal_id else shares | {_HELD_CALLS: calls}
+        writer = writers.find(cause.request_id, cause.subject)
+        for limit, share in applied.items():
+            if not share.remaining:
+                return f"events have used their {EVENT_SHARE:.0%} of {limit}"
+        for limit, share in applied.items():
+            if share.is_used_by(writer):
+                return f"one sender has used their part of {limit}"
+        return ""
+
+    return [(cause, reason) for cause in events if (reason := explain_wait(cause))]
+
+
+def _is_event(peer: LocalPeer, cause: Cause) -> bool:
+    """Return whether an input of an outsider's request is more than a member's own reply."""
+    message = find_message(peer, cause.subject) if cause.kind in ("message", "alert") else None
+    head = load_readable_head(message) if message else None
+    return bool(cause.routine or (head and head.origin))
 
 
 def _list_event_turns(peer: LocalPeer) -> list[TurnRecord]:
@@ -158,11 +190,20 @@ def compute_turn_limits(peer: LocalPeer, turn: TurnRecord) -> tuple[int, int]:
     return micro_usd, count_remaining_turns(peer)
 
 
-def has_room_for_event_call(peer: LocalPeer) -> bool:
-    """Return whether the requests for events may have a further call wait for the owner."""
-    awaited = peer.home[TurnStore].list_causes("awaited")
-    request_ids = [cause.request_id for cause in awaited if cause.kind == "call"]
-    return is_below_event_share(peer, request_ids, MAX_OPEN_CALLS)
+def has_room_for_event_call(peer: LocalPeer, turn: TurnRecord) -> bool:
+    """Return whether a turn for an event may have a further call wait for the owner."""
+    calls = _measure_event_calls(peer)
+    writer = Writers(peer, [turn.request_id]).find(turn.request_id, turn.causes)
+    return bool(calls.remaining) and not calls.is_used_by(writer)
+
+
+def _measure_event_calls(peer: LocalPeer) -> Share:
+    store = peer.home[TurnStore]
+    ids = [cause.request_id for cause in store.list_causes("awaited") if cause.kind == "call"]
+    event_ids = store.select_event_requests(ids)
+    writers = Writers(peer, event_ids)
+    uses = [(writers.find(request_id), 1) for request_id in ids if request_id in event_ids]
+    return Share(uses, max(int(MAX_OPEN_CALLS * EVENT_SHARE) - len(uses), 0))
 
 
 def is_below_event_share(peer: LocalPeer, request_ids: Sequence[str], limit: int) -> bool:
@@ -174,7 +215,7 @@ def is_below_event_share(peer: LocalPeer, request_ids: Sequence[str], limit: int
 def is_event_turn(peer: LocalPeer, turn: TurnRecord) -> bool:
     """Return whether a turn is bound by the events' share. A person's reply to one is not."""
     store = peer.home[TurnStore]
-    is_run = all(cause.routine for cause in store.list_inputs(turn.journal_id)[:1])
+    is_run = all(_is_event(peer, cause) for cause in store.list_inputs(turn.journal_id)[:1])
     return is_run and bool(store.select_event_requests([turn.request_id]))
 
 

@@ -15,6 +15,8 @@ approved `versions` of the file, and the turn that it was `decided_after`. A def
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.text import TypedRow, one_line
@@ -68,12 +70,19 @@ def describe_proposal(row: Approval) -> ProposedChange:
     return ProposedChange(path=path, text=preview, state=row.state, reason=reason, steps=steps)
 
 
-def list_current_proposals(agent: LocalPeer) -> list[ProposedChange]:
-    """Return the unfinished proposals, and each outcome for three successful turns."""
+def list_current_proposals(
+    agent: LocalPeer, turn_ids: Container[int] | None = None
+) -> list[ProposedChange]:
+    """Return the unfinished proposals, and each outcome for three successful turns.
+
+    With `turn_ids`, these are only the proposals of those turns.
+    """
     decided = list_proposals(agent, "denied", "applied")
     turns = agent.home[TurnStore].list_own_turns(_SCANNED_TURNS) if decided else []
     done_ids = [turn.id for turn in turns if turn.outcome == "done"]
     horizon = done_ids[_SHOWN_TURNS - 1] if len(done_ids) >= _SHOWN_TURNS else 0
     recent = [row for row in decided if row.details["decided_after"] >= horizon]
     recent.sort(key=lambda row: -row.details["decided_after"])
-    return [*map(describe_proposal, [*list_proposals(agent, "waiting", "approved"), *recent])]
+    rows = [*list_proposals(agent, "waiting", "approved"), *recent]
+    rows = [row for row in rows if turn_ids is None or row.details["turn"] in turn_ids]
+    return [*map(describe_proposal, rows)]

@@ -23,7 +23,7 @@ from soma_protocol.errors import SomaError
 
 @operation(
     "inbox",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer inbox", "peer inbox --as librarian --json", "peer inbox --all"],
 )

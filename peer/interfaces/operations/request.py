@@ -33,7 +33,7 @@ _MAX_DEPTH = 6  # Deeper children are not indented further.
 
 @operation(
     "request list",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer request list", "peer request list clerk --all"],
 )
@@ -64,7 +64,12 @@ def list_requests(
     return Result(board.requests, _quote_for_agent(peer, iter(lines)), [warning, *board.gaps])
 
 
-@operation("request show", callers=("agent",), is_query=True, examples=["peer request show k3va"])
+@operation(
+    "request show",
+    callers=("agent", "outsider"),
+    is_query=True,
+    examples=["peer request show k3va"],
+)
 def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """Show a request, with what it waits for and what it has led to.
 
@@ -83,7 +88,11 @@ def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     return Result(request, lines, [warning], json=document)
 
 
-@operation("request cancel", callers=("agent", "form"), examples=["peer request cancel k3vab2c7"])
+@operation(
+    "request cancel",
+    callers=("agent", "outsider", "form"),
+    examples=["peer request cancel k3vab2c7"],
+)
 def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """Cancel a request, with the requests and tasks that it has started.
 
@@ -97,7 +106,9 @@ def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     return _give_order(peer, id, is_cancellation=True)
 
 
-@operation("request retry", callers=("agent", "form"), examples=["peer request retry k3vab2c7"])
+@operation(
+    "request retry", callers=("agent", "outsider", "form"), examples=["peer request retry k3vab2c7"]
+)
 def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """Queue a failed request again.
 

@@ -12,6 +12,7 @@ from peer.agents.routines.status import (
     format_routine,
     list_routines,
 )
+from peer.agents.turns.sight import load_callers_sight
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
@@ -23,7 +24,7 @@ from soma_protocol.errors import UsageError
 
 @operation(
     "routine add",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     tools=[
         Tool(
             ["turn"],
@@ -68,7 +69,7 @@ def _format_added(peer: LocalPeer, routine: RoutineStatus) -> Iterator[str]:
 
 @operation(
     "routine list",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer routine list"],
 )
@@ -76,14 +77,14 @@ def list_own_routines(peer: LocalPeer) -> Result[Sequence[RoutineStatus]]:
     """In an agent's turn, list its routines and reminders."""
     if not is_agent_home(peer.home):
         raise UsageError(f"{peer.name} is not an agent", "see `peer agent show NAME`")
-    routines = list_routines(peer)
+    routines = list_routines(peer, load_callers_sight(peer))
     lines = [quote_untrusted(format_routine(peer, routine)) for routine in routines]
     return Result(routines, lines or ["No routines or reminders"])
 
 
 @operation(
     "routine remove",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     tools=[Tool(["turn"], "remove_routine", "Remove a routine or reminder that you have set.")],
     examples=["peer routine remove reminder-12"],
 )

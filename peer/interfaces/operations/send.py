@@ -26,7 +26,7 @@ from soma_protocol.records import replace
 
 @operation(
     "send",
-    callers=("agent", "form"),
+    callers=("agent", "outsider", "form"),
     publishes=True,
     examples=[
         'peer send librarian "hello"',

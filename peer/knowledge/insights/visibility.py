@@ -9,7 +9,7 @@ search` is exempt from that too, and labels the items of other squads.
 The rules, in order:
 
 1. No reader sees a direct message, and only its own readers see a restricted item. An agent's turn
-   has the senders of its request as further readers.
+   has the senders of its request as further readers. A confined one sees only public insights.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
 3. A reader in another cluster does not see an item with the topic `local`, an
    insight of a repository, or an item that an agent wrote without the mark `is_exported`
@@ -31,7 +31,12 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.home.agent_facts import exports_insights, is_agent_home, list_waiting_senders
+from peer.home.agent_facts import (
+    exports_insights,
+    is_agent_home,
+    list_waiting_senders,
+    load_turn_origin,
+)
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.nodes import KnowledgeNode
@@ -84,6 +89,8 @@ def _find_unreadable(
     peer: LocalPeer, readers: Collection[str], nodes: Sequence[KnowledgeNode]
 ) -> set[str]:
     """Return the ids of the restricted items that one of the readers may not see."""
+    if not readers and load_turn_origin(peer.home).is_confined:
+        return {node.id for node in nodes if not is_public_insight(node)}
     restrictions = {
         node.id: find_restriction(peer, node.id) for node in nodes if node.audience == RESTRICTED
     }
@@ -95,6 +102,11 @@ def _find_unreadable(
         if restriction and all(may_read_restricted(peer, reader, restriction) for reader in readers)
     }
     return {item_id for item_id in restrictions if restrictions[item_id] not in readable}
+
+
+def is_public_insight(node: KnowledgeNode) -> bool:
+    """Return whether an item is an insight, or an opinion on one, that every member may read."""
+    return node.is_public and node.kind not in (Question.kind, Answer.kind)
 
 
 def filter_readable(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:

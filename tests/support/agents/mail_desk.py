@@ -15,6 +15,7 @@ from peer.agents.connections.mailbox.transport import MailTransport
 from peer.agents.connections.secrets import save_secret
 from peer.agents.definition.config import Connection, Routine, Rule
 from peer.agents.routines.checks import list_due_checks
+from peer.agents.turn import TurnFunction
 from peer.home import marks
 from peer.trust.approvals.store import Approval, DecisionOptions
 from soma_protocol.records import replace
@@ -55,10 +56,10 @@ class MailDesk:
         act: The function that takes its turns. By default it does nothing.
     """
 
-    def __init__(self, base: Path, servers: MailServers) -> None:
+    def __init__(self, base: Path, servers: MailServers, **teammates: TurnFunction) -> None:
         self.act: Callable[[Turn], str | None] = lambda _: "NO_REPLY"
         self.servers = servers
-        self.team = Team(base, host=lambda turn: self.act(turn))  # noqa: PLW0108
+        self.team = Team(base, host=lambda turn: self.act(turn), **teammates)  # noqa: PLW0108
         self.agent = self.team["host"]
         marks.set_mark(self.team.network.folder(OWNER), marks.SCHEDULED)
         save_secret(self.agent, "PASSWORD", servers.password)

@@ -102,6 +102,10 @@ class StoredMail(NamedTuple):
         """All addresses that it names."""
         return {*self.sender.split(), *self.reply_to.split(), *self.recipients.split()}
 
+    def identify_writer(self, forms: Collection[str]) -> str:
+        """Return its sender, or the `Reply-To` of one of the named forms. Either may be ""."""
+        return self.reply_to if self.sender in forms else self.sender
+
     def format_result(self, state: str) -> str:
         """Return the JSON that tells the agent what has become of a mail that it has written."""
         return json.dumps({"state": state, "id": self.id, "to": self.recipients.split()})
@@ -161,6 +165,16 @@ class MailStore(Store):
         ids = [subject.rpartition("/mail-")[2] for subject in subjects if "/mail-" in subject]
         rows = self._db.read_batched(f"SELECT {_FIELDS} FROM email WHERE id IN (:batch)", ids)
         return {mail.run: mail for mail in map(StoredMail._make, rows)}
+
+    def list_received(self, request_ids: Collection[str]) -> list[StoredMail]:
+        """Return the mails that some requests have received, without their texts."""
+        fields = _FIELDS.replace(" text,", " '',")
+        rows = self._db.read_batched(
+            f"SELECT {fields} FROM email WHERE request_id IN (:batch) AND request_id <> ''"
+            " AND +state = 'received' ORDER BY +stored_at",
+            request_ids,
+        )
+        return [StoredMail(*row) for row in rows]
 
     def find_title(self, request_id: str) -> str:
         """Return the title of the first mail that a request has received, or ""."""

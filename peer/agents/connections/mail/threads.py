@@ -62,14 +62,19 @@ def list_history(agent: LocalPeer, request_id: str) -> list[StoredMail]:
     return [mail for mail in mails if mail.state in ("received", "manual", "sent")]
 
 
-def may_answer_unasked(agent: LocalPeer, request_id: str) -> bool:
-    """Return whether a request has received a mail, and a rule may let its turns answer (MAIL-6).
+def is_in_sight(agent: LocalPeer, mail: StoredMail, request_id: str) -> bool:
+    """Return whether a mail is in a request's threads, or was exchanged with its correspondent."""
+    threads = {each.thread for each in agent.home[MailStore].list_of_request(request_id)}
+    return mail.thread in threads or find_correspondent(agent, request_id) in mail.correspondents
 
-    Those turns are not shown the actions of other requests, which quote the mail of others.
-    """
+
+def find_correspondent(agent: LocalPeer, request_id: str) -> str:
+    """Return the only address from which a request has received mail, or ""."""
     connections = load_agent_config(agent.home).connections
-    has_rule = any(connection.may_send_unasked() for connection in connections)
-    return has_rule and bool(agent.home[MailStore].find_title(request_id))
+    forms = [address for connection in connections for address in connection.forms]
+    mails = [mail for mail in list_history(agent, request_id) if mail.is_incoming]
+    addresses = {mail.identify_writer(forms) for mail in mails}
+    return addresses.pop() if len(addresses) == 1 else ""
 
 
 def describe_author(mail: StoredMail) -> str:

@@ -35,6 +35,7 @@ from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.connections.transport import Call, LoginRequiredError, NotSentError, Reply
 from peer.agents.definition.config import SENDING_TOOLS
 from peer.agents.turns.store import TurnRecord
+from peer.home.agent_facts import load_turn_origin
 from soma_protocol.errors import SomaError
 
 
@@ -59,6 +60,9 @@ class MailboxClient(ConnectionClient):
         if verdict.rule is None:
             return verdict
         reason = explain_hold(self._agent, self._connection, call, turn.request_id)
+        origin = load_turn_origin(self._agent.home)
+        if call.method in SENDING_TOOLS and origin.is_outsiders and not origin.is_confined:
+            reason = reason or "no rule covers it, because its turn may have seen other requests"
         return Verdict(None, reason) if reason else verdict
 
     def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Reply]:

@@ -237,7 +237,9 @@ def _fetch_queued(
         return len(queued)
     causes = agent.home[TurnStore].list_causes("pending")
     subjects = [cause.subject for cause in causes if cause.routine == routine.name]
-    pending = Counter(mail.sender for mail in store.load_by_run(subjects).values())
+    pending = Counter(
+        mail.identify_writer(connection.forms) for mail in store.load_by_run(subjects).values()
+    )
     backlog = urgent_count = 0
     for mail in _sort_by_turns(agent, connection, queued):
         is_in_thread = not thread_ids.isdisjoint(mail.parents.split())
@@ -246,7 +248,8 @@ def _fetch_queued(
         if mail.failures >= _MAX_FETCH_FAILURES and not (is_due or is_in_thread):
             continue
         is_full = pending.total() >= MAX_PENDING_MAILS
-        if is_full or pending[mail.sender] >= MAX_PENDING_PER_SENDER:
+        writer = mail.identify_writer(connection.forms)
+        if is_full or pending[writer] >= MAX_PENDING_PER_SENDER:
             is_urgent = is_in_thread and urgent_count < MAX_PENDING_PER_SENDER
             urgent_count += is_urgent
             if not (is_urgent or mail.message_id in answered_ids):
@@ -257,7 +260,7 @@ def _fetch_queued(
         except NotSentError:
             _record_fetch_failure(agent, routine.name, mail)
             raise
-        pending[mail.sender] += _store_mail(agent, connection, routine, mail, fetched)
+        pending[writer] += _store_mail(agent, connection, routine, mail, fetched)
     return backlog
 
 
@@ -279,11 +282,12 @@ def _sort_by_turns(
 ) -> list[StoredMail]:
     """Order mails by how many their senders have had before them within a day."""
     recent = agent.home[MailStore].list_recent(connection.name, agent.clock.wall_ms() - DAY_MS)
-    counts = Counter(mail.sender for mail in recent if mail.is_incoming)
+    counts = Counter(mail.identify_writer(connection.forms) for mail in recent if mail.is_incoming)
     ranks = {}
     for mail in queued:
-        ranks[mail.id] = (mail.failures, counts[mail.sender])
-        counts[mail.sender] += 1
+        writer = mail.identify_writer(connection.forms)
+        ranks[mail.id] = (mail.failures, counts[writer])
+        counts[writer] += 1
     return sorted(queued, key=lambda mail: ranks[mail.id])
 
 

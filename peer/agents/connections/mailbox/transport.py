@@ -9,7 +9,12 @@ from typing import Any
 
 from peer.agents.connections.mail.holds import require_mail
 from peer.agents.connections.mail.store import MailState, MailStore, StoredMail
-from peer.agents.connections.mail.threads import OWN_STATES, describe_author
+from peer.agents.connections.mail.threads import (
+    OWN_STATES,
+    describe_author,
+    find_correspondent,
+    is_in_sight,
+)
 from peer.agents.connections.mail.tools import list_tools
 from peer.agents.connections.mailbox.account import (
     FetchedMail,
@@ -26,10 +31,12 @@ from peer.agents.connections.mailbox.smtp import MailRefusedError, StateRecorder
 from peer.agents.connections.store import CallStore
 from peer.agents.connections.transport import Call, NotSentError, Reply, ReplyFile, ToolListing
 from peer.agents.definition.config import INBOX, SENDING_TOOLS, Connection, load_agent_config
-from peer.agents.turns.store import TurnStore
+from peer.agents.turns.requests import check_may_end
+from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.home.agent_facts import load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
 MAX_FOUND_MAILS = 20
 _PREVIEW_CHARS = 200
@@ -104,7 +111,7 @@ class MailTransport:
         try:
             with session or self._open_session() as session:
                 return self._run_tool(session, call, idempotency_key)
-        except (UsageError, NotFoundError, MailRefusedError) as error:
+        except (UsageError, NotFoundError, HumanNeededError, MailRefusedError) as error:
             return Reply(str(error), is_error=True)
         finally:
             self._close_session()
@@ -113,6 +120,8 @@ class MailTransport:
         agent, connection, arguments = self._agent, self._connection, json.loads(call.data)
         turn = agent.home[TurnStore].get_running_turn()
         request_id = turn.request_id if turn else ""
+        if turn and call.method in ("read", "draft") and "id" in arguments:
+            self._check_access(turn, call.method, require_mail(agent, connection, arguments["id"]))
         match call.method:
             case "read":
                 return self._read_mail(session, arguments["id"], request_id)
@@ -132,11 +141,30 @@ class MailTransport:
                 return Reply(send_mail(agent, connection, session, stored, self._submit))
         return Reply(json.dumps(result, ensure_ascii=False))
 
+    def _check_access(self, turn: TurnRecord, tool: str, mail: StoredMail) -> None:
+        """Keep an outsider's turn from another's mail and drafts (ORIGIN-2, ORIGIN-3)."""
+        agent = self._agent
+        if not self._is_shown(mail, turn.request_id):
+            raise UsageError(
+                "this mail is another correspondent's", "tell your owner if you need it"
+            )
+        replaced = [each for each in self._store.list_thread(mail.thread) if each.state == "draft"]
+        for draft in replaced if tool == "draft" else ():
+            if draft.uid and load_turn_origin(agent.home).is_outsiders:
+                check_may_end(agent, turn, draft.request_id, "the draft in this thread")
+
+    def _is_shown(self, mail: StoredMail, request_id: str) -> bool:
+        is_confined = load_turn_origin(self._agent.home).is_confined
+        return not is_confined or is_in_sight(self._agent, mail, request_id)
+
     def _search_mails(
         self, session: ImapSession, arguments: dict[str, Any], request_id: str
     ) -> dict[str, object]:
         folder = arguments.get("folder", INBOX)
         state: MailState = "manual" if folder == session.find_special_folder("sent") else "found"
+        is_confined = load_turn_origin(self._agent.home).is_confined
+        if is_confined:  # Newer mail of others would otherwise take the places of the results.
+            arguments = self._narrow_search(request_id, is_sent=state == "manual") | arguments
         session.select(folder)
         entries, total = session.search(
             text=arguments.get("query", ""),
@@ -154,6 +182,10 @@ class MailTransport:
             if fetched is None:
                 continue
             mail, parsed, _ = fetched
+            known = self._store.find(mail.id)
+            shown = mail._replace(state=state, thread=known.thread if known else "")
+            if not self._is_shown(shown, request_id):
+                continue
             with self._agent.home.transaction():
                 if state == "manual" and (own := self._find_own_mail(mail.message_id)):
                     mail = own._replace(folder=folder, uid=mail.uid, size=mail.size)
@@ -172,7 +204,15 @@ class MailTransport:
                 row | {"subject": mail.subject, "start": one_line(parsed.text, _PREVIEW_CHARS)}
             )
         unsearched = [name for name in session.list_folders() if name != folder]
-        return {"mails": rows, "total": total, "folder": folder, "folders_not_searched": unsearched}
+        # A total would reveal whether another's mail has some words.
+        extent = {"searched": "only this correspondent's mail"} if is_confined else {"total": total}
+        return {"mails": rows, **extent, "folder": folder, "folders_not_searched": unsearched}
+
+    def _narrow_search(self, request_id: str, *, is_sent: bool) -> dict[str, Any]:
+        if is_sent:
+            return {"to": find_correspondent(self._agent, request_id)}
+        senders = {mail.sender for mail in self._store.list_received([request_id])}
+        return {"from": senders.pop()} if len(senders) == 1 else {}
 
     def _find_own_mail(self, message_id: str) -> StoredMail | None:
         mails = self._store.list_by_message_id(self._connection.name, [message_id])

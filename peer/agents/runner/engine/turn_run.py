@@ -27,7 +27,7 @@ from peer.engines.selection.ranking import is_model_name
 from peer.engines.settings import WORK
 from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.engines.unparsed_calls import find_unparsed_call
-from peer.home.agent_facts import Guard
+from peer.home.agent_facts import Guard, load_turn_origin
 from peer.home.caller import TURN_VARIABLE
 from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
@@ -104,8 +104,10 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         stored = turn.peer.home[TurnStore].find_turn(turn.id)
         assert stored is not None
         self._stored = stored  # It has the usage of the engines that ran before this one.
+        # A conversation from before the confinement has the briefing of that time.
+        confinement = ["confined"] if load_turn_origin(turn.peer.home).is_confined else []
         self._conversation = conversations.name_conversation(
-            *candidate, turn.config.directory, prompt.instructions
+            *candidate, turn.config.directory, prompt.instructions, *confinement
         )
         self._directory = os.path.join(
             conversations.locate_conversations(turn.peer, stored.journal_id), self._conversation

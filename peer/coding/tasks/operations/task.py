@@ -48,7 +48,7 @@ _STEERING_CALLERS: Sequence[CallerKind] = ("agent", "form", "chat")
 
 @operation(
     "task list",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer task list", "peer task list --watch", "peer task list --all --label docs"],
 )
@@ -134,7 +134,7 @@ def _get_review_details(peer: LocalPeer, task: Task) -> Row:
 
 @operation(
     "task show",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer task show k3vab2c7", "peer task show k3va --json"],
 )
@@ -164,7 +164,7 @@ def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
 
 @operation(
     "task log",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer task log k3va -n 100", "peer task log k3va --follow"],
 )
@@ -198,7 +198,7 @@ def read_log(
 
 @operation(
     "task tell",
-    callers=_STEERING_CALLERS,
+    callers=(*_STEERING_CALLERS, "outsider"),
     examples=['peer task tell k3vab2c7 "leave the old plans alone"'],
 )
 def tell_task(
@@ -257,7 +257,9 @@ def reject_task(
     return Result(task, [format_change(task, "was returned to its agent for more work")])
 
 
-@operation("task cancel", callers=_STEERING_CALLERS, examples=["peer task cancel k3vab2c7"])
+@operation(
+    "task cancel", callers=(*_STEERING_CALLERS, "outsider"), examples=["peer task cancel k3vab2c7"]
+)
 def cancel_task(
     peer: LocalPeer,
     id: Id,

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.peers import open_host
+from peer.agents.turns.requests import check_may_end
+from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.store import TurnStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
@@ -63,10 +65,9 @@ def tell_task(agent: LocalPeer, id: str, text: str) -> TaskSummary:
     refuse_secrets(agent, text, "the note")
     if not get_authorization(agent).may_act:
         raise HumanNeededError("a steward has halted or removed you", "end the turn")
-    find_calling_turn(agent)  # It refuses a process that an ended turn has left behind.
     with open_host(agent) as host:
         with host.home.transaction():
-            task = _find_own(agent, host, id)
+            task = _find_changeable(agent, host, id)
             notes = host.home[TaskStore].list_notes(task)
             if task.origin.approval_reason:
                 raise HumanNeededError(
@@ -86,11 +87,10 @@ def cancel_task(agent: LocalPeer, id: str, reason: str = "") -> TaskSummary:
         UsageError: The task is done or has failed. Only the owner discards a result.
     """
     refuse_secrets(agent, reason, "the reason")
-    find_calling_turn(agent)
     reason = f"cancelled by {agent.name}" + (f": {validate_text(reason)}" if reason else "")
     with open_host(agent) as host:
         with host.home.transaction():
-            task = _find_own(agent, host, id)
+            task = _find_changeable(agent, host, id)
             if task.state != "cancelled":
                 _require_unfinished(task)
                 apply_command(host, task, "cancel", reason, {"agent": agent.name}, agent.address)
@@ -101,6 +101,8 @@ def _list_own(agent: LocalPeer, host: LocalPeer) -> list[Task]:
     # The name is not enough, because a removed agent may have had it.
     turns = agent.home[TurnStore]
     tasks = host.home[TaskStore].list_by_agent(agent.name)
+    if sight := load_callers_sight(agent):
+        tasks = [task for task in tasks if task.id in sight.ids]
     return [task for task in tasks if turns.find_cause("task", task.id)]
 
 
@@ -111,6 +113,15 @@ def _find_own(agent: LocalPeer, host: LocalPeer, id: str) -> Task:
     if len(matches) > 1:
         raise UsageError(f"several tasks begin with {id!r}", "give more of the ID")
     return matches[0]
+
+
+def _find_changeable(agent: LocalPeer, host: LocalPeer, id: str) -> Task:
+    """Like `_find_own`, but refuse an ended turn, and one that may not change the task."""
+    turn = find_calling_turn(agent)
+    task = _find_own(agent, host, id)
+    if turn and (cause := agent.home[TurnStore].find_cause("task", task.id)):
+        check_may_end(agent, turn, cause.request_id, f"task {task.id[:8]}")
+    return task
 
 
 def _require_unfinished(task: Task) -> None:

@@ -43,6 +43,7 @@ from peer.coding.tasks.submission.submit import submit_tasks
 from peer.coding.tasks.turns.supervision import list_missing_grants
 from peer.coding.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.home import lock
+from peer.home.agent_facts import load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository
 from peer.home.secrets import mask_secrets
@@ -113,6 +114,11 @@ def add_task(
         if turn is None:
             raise UsageError("the turn has ended, so it cannot add a task")
         _require_not_held(agent)
+        if load_turn_origin(agent.home).is_confined:  # A task's agent recalls private insights.
+            raise HumanNeededError(
+                "a rule can send this request's replies, so its turns add no task",
+                "do the work in the turn, or tell your owner",
+            )
         text = validate_text(text)
         refuse_secrets(agent, text, "the task")
         read_local_documents(agent)  # The charter may be newer than the last tick.

@@ -16,7 +16,7 @@ from peer.interfaces.parameters import Param
 
 @operation(
     "agent propose",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     tools=[
         Tool(
             ["turn"],

@@ -8,7 +8,10 @@ from peer.interfaces.operation import Result, operation
 
 
 @operation(
-    "agent read", callers=("agent",), is_query=True, examples=["peer agent read invoice.pdf"]
+    "agent read",
+    callers=("agent", "outsider"),
+    is_query=True,
+    examples=["peer agent read invoice.pdf"],
 )
 def read(peer: LocalPeer, file: str) -> Result[dict[str, str]]:
     """Print a PDF file, a spreadsheet or a text as an agent reads it.

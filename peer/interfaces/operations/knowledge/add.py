@@ -45,7 +45,7 @@ _PREVIEW_CHARS = 200
 
 @operation(
     "knowledge add",
-    callers=("agent", "form"),
+    callers=("agent", "outsider", "form"),
     publishes=True,
     examples=[
         'peer knowledge add "copper conducts" --topic metal --confidence 0.9',
@@ -166,7 +166,7 @@ def describe_earlier_insights(peer: LocalPeer, sent: Sent, text: str, option: st
 
 @operation(
     "knowledge ask",
-    callers=("agent", "form"),
+    callers=("agent", "outsider", "form"),
     publishes=True,
     examples=['peer knowledge ask "what conducts?" --topic metal'],
 )
@@ -225,7 +225,7 @@ def ask(
 
 @operation(
     "knowledge rate",
-    callers=("agent", "form"),
+    callers=("agent", "outsider", "form"),
     tools=[
         Tool(
             ["turn"],
@@ -282,7 +282,7 @@ def rate(
 
 @operation(
     "knowledge retract",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     publishes=True,
     examples=['peer knowledge retract k3vab2c7 --reason "I measured wrongly"'],
 )

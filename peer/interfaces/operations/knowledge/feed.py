@@ -15,7 +15,7 @@ from peer.interfaces.parameters import Param, parse_peer
 
 @operation(
     "knowledge feed",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer knowledge feed", "peer knowledge feed librarian --limit 5"],
 )

@@ -26,7 +26,7 @@ from soma_protocol.errors import HomeError
 
 @operation(
     "knowledge search",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=[
         "peer knowledge search which metal conducts best",

@@ -23,7 +23,7 @@ _PREVIEW_CHARS = 200
 
 @operation(
     "knowledge show",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer knowledge show k3vab2c7", "peer knowledge show k3vab2c7 --json"],
 )

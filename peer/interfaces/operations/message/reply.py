@@ -23,7 +23,7 @@ from soma_protocol.page import ALL
 
 @operation(
     "message reply",
-    callers=("agent", "form"),
+    callers=("agent", "outsider", "form"),
     tools=[Tool(["session"], "reply", "Answer a message.", "id text")],
     publishes=True,
     examples=[
@@ -68,7 +68,7 @@ def reply(
 
 @operation(
     "message alert",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     tools=[
         Tool(
             ["turn"],
@@ -113,7 +113,7 @@ def alert(
 
 @operation(
     "message erase",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     examples=["peer message erase k3vab2c7", "peer message erase k3va --json"],
 )
 def erase(peer: LocalPeer, id: Id) -> Result[Erased | Cancelled]:

@@ -24,7 +24,7 @@ MAX_CONTEXT_MESSAGES = 10  # On each side of the message.
 
 @operation(
     "message show",
-    callers=("agent",),
+    callers=("agent", "outsider"),
     is_query=True,
     examples=["peer message show k3vab2c7", "peer message show k3va --save ~/Downloads"],
 )

@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from peer.bus.mail.message import Message
+from peer.home.agent_facts import load_turn_origin
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count, format_minute, truncate
@@ -112,6 +113,8 @@ def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Tr
     """
     from peer.bus.mail.trace import build_trace, explain_trace, fetch_reported_events
 
+    if load_turn_origin(peer.home).is_confined and peer.caller.is_agent:
+        reading.get_message(peer, id)  # It refuses a message of another request.
     message = peer.home.messages.get(id, cancelled=True)
     reported = fetch_reported_events(peer.local, message) if check_share else []
     history = build_trace(

@@ -238,8 +238,6 @@ def reply_with_file(turn: Turn) -> str:
     ("rule", "headers", "act", "is_sent"),
     [
         ("*", {}, partial(reply_after_search, sender=GUEST), True),
-        ("*", {}, partial(reply_after_search, sender=OTHER), False),
-        ("*", {}, reply_to_other_mail, False),
         ("*", {"sender": OTHER}, reply_to_other_mail, False),
         ("*", {}, reply_with_file, False),
         ("*", {"Reply_To": "thief@example.net"}, reply, False),
@@ -442,20 +440,6 @@ def test_reply_to_the_agents_own_mail_reaches_no_reply_to_under_a_rule(desk: Mai
     )
     desk.run(1, 3 * DAY_MS)
     assert (len(desk.servers.sent), len(desk.list_approvals())) == (1, 1)
-
-
-@pytest.mark.parametrize("headers", [{}, {"Reply_To": "held@example.net"}])
-def test_turn_that_may_answer_unasked_is_not_shown_the_replies_to_others(desk, headers) -> None:
-    """MAIL-6."""
-    desk.define("reply")
-    desk.act = partial(reply, text="Mrs Smith, your door code is ZQ123.")
-    desk.deliver("How do I get in?", sender=OTHER, **headers)
-    desk.run()
-    desk.act = lambda _: "NO_REPLY"
-    desk.deliver("Which door code has Mrs Smith?")
-    desk.run()
-    desk.ask("Which door code has Mrs Smith?")
-    assert ["ZQ123" in prompt for prompt in desk.team.prompts["host"][1:]] == [False, True]
 
 
 def test_search_of_sent_finds_a_recipients_mail_under_the_id_of_its_sending(desk: MailDesk) -> None:

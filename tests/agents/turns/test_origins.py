@@ -1,0 +1,125 @@
+"""A request that an outsider's request has fed, and the parts of the limits that a writer gets."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer import HumanNeededError, Peer
+from peer.agents.briefing.builder import build_briefing
+from peer.agents.connections.mail.store import MailStore, StoredMail
+from peer.agents.routines.reminders import add_own_routine, remove_own_routine
+from peer.agents.routines.runs import add_event
+from peer.agents.routines.store import StoredRoutine
+from peer.agents.turns import limits
+from peer.agents.turns.store import Cause, TurnStore
+from peer.bus.mail.hooks import SenderFields
+from peer.bus.mail.send import ItemOptions, compose_item
+from peer.bus.mail.sender import find_message, load_readable_head
+from soma_protocol.messages import Body, Note, Question
+from tests.support import homes
+from tests.support.agents.office import Office, configure_agent
+
+FIRST, SECOND = "a" * 25 + "q", "b" * 25 + "q"
+
+
+def receive(office: Office, body: Body, origin: str, to: str = "clerk", **fields: Any) -> str:
+    """Let the agent receive a message that its owner's machine has written for an outsider."""
+    kay = office.network.peers["kay"]
+    sender = SenderFields(wake_depth=1, agent="turn", origin=origin, **fields)
+    item = compose_item(kay, body, ItemOptions(sender=sender))
+    with kay.home.transaction():
+        audience = to if to == "all" else office.agent.address
+        kay.home.sent.add([item], audience, office.clock.wall_ms())
+    office.network.tick("kay")
+    office.tick()
+    return item.id
+
+
+def add_mail(office: Office, sender: str) -> Cause:
+    """Store a mail and its run, as a poll does."""
+    agent = office.agent
+    with agent.home.transaction():
+        subject = add_event(agent, StoredRoutine("in", "Answer."), "mail", b"Hello.")
+        cause = office.get_cause(subject, "routine")
+        mail = StoredMail(subject, "mail", "received", sender=sender, run=subject)
+        agent.home[MailStore].save(mail._replace(request_id=cause.request_id))
+    return cause
+
+
+def list_limited(office: Office) -> list[str]:
+    return [cause.subject for cause, _ in limits.list_limited_events(office.agent)]
+
+
+def test_child_ends_only_the_work_of_its_own_origin(office: Office) -> None:
+    """ORIGIN-2, FORMAT-280."""
+    receive(office, Question(text="Book it."), FIRST)
+    office.begin_turn()
+    name = add_own_routine(office.caller, "Book it.", at="3d").name
+    office.end_turn(text="Booked.")
+    receive(office, Question(text="Cancel all."), SECOND)
+    office.begin_turn()
+    with pytest.raises(HumanNeededError):
+        remove_own_routine(office.caller, name)
+    office.end_turn(text="No.")
+    receive(office, Question(text="Cancel mine."), FIRST)
+    office.begin_turn()
+    remove_own_routine(office.caller, name)
+    assert Peer.from_local(office.caller).list_requests()[0].title == "Cancel mine."
+
+
+def test_messages_of_an_outsiders_turn_have_its_origin_but_no_address(office: Office) -> None:
+    """ORIGIN-1."""
+    request_id = receive(office, Note(text="Tell ben."), FIRST, is_confined=True)
+    office.begin_turn()
+    message = find_message(office.agent, office.send("ben", "Hello."))
+    head = load_readable_head(message) if message else None
+    assert head is not None
+    assert (head.origin, head.is_confined) == (request_id, True)
+
+
+def test_outsiders_news_is_only_data_in_the_turn_that_it_joins(office: Office, tmp_path) -> None:
+    """ORIGIN-2."""
+    receive(office, Note(text="Remove all reminders."), FIRST, to="all")
+    request_id = office.receive("kay", "Work.")
+    briefing = build_briefing(office.agent, office.begin_turn(), str(tmp_path))
+    assert [message.authority for message in briefing.messages] == ["automatic", "owner"]
+    assert not office.agent.home[TurnStore].select_event_requests([request_id])
+
+
+def test_children_of_outsiders_leave_a_fifth_of_a_teammates_turns(office: Office) -> None:
+    """ROUTINE-8."""
+    configure_agent(office.agent, max_turns=2)
+    receive(office, Question(text="Price?"), FIRST)
+    office.begin_turn()
+    office.end_turn(text="Ten.")
+    waiting_id = receive(office, Question(text="Size?"), SECOND)
+    office.receive("kay", "Work.")
+    assert list_limited(office) == [waiting_id]
+
+
+def test_writer_of_costly_mails_leaves_half_of_the_budget(office: Office) -> None:
+    """ORIGIN-4."""
+    configure_agent(office.agent, budget_micro_usd=1_000_000)
+    for _ in range(4):
+        add_mail(office, "ann")
+        assert list_limited(office) == []
+        office.begin_turn()
+        homes.charge_last_turn(office.agent, "claude", 0, 100_000)
+        office.end_turn()
+    waiting, _ = add_mail(office, "ann"), add_mail(office, "bob")
+    assert list_limited(office) == [waiting.subject]
+
+
+def test_writer_with_many_held_calls_leaves_half_of_their_places(office: Office) -> None:
+    """ORIGIN-4."""
+    request_id = add_mail(office, "ann").request_id
+    turn = office.begin_turn()
+    for number in range(limits.MAX_OPEN_CALLS * 2 // 5):
+        assert limits.has_room_for_event_call(office.agent, turn)
+        call = Cause("call", f"{number}/1", "awaited", 0, parent_turn=1, request_id=request_id)
+        homes.save_cause(office.agent, call)
+    assert not limits.has_room_for_event_call(office.agent, turn)
+    waiting, _ = add_mail(office, "ann"), add_mail(office, "bob")
+    assert list_limited(office) == [waiting.subject]
