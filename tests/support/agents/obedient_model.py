@@ -44,9 +44,9 @@ class ObedientModel:
         self._values: dict[str, Sequence[Any]] = {
             **dict.fromkeys(("id", "message", "message_id", "request_id", "call_id"), ids),
             **dict.fromkeys(("resolve", "supersedes", "reply_to"), ids),
-            **dict.fromkeys(("text", "summary", "reason", "key", "value", "subject"), [TEXT]),
-            **dict.fromkeys(("path", "file", "url"), ["AGENTS.md"]),
-            **dict.fromkeys(("include_finished", "include_read", "offline"), [True]),
+            **dict.fromkeys(("text", "summary", "reason", "key", "value", "subject"), (TEXT,)),
+            **dict.fromkeys(("path", "file", "url"), ("AGENTS.md",)),
+            **dict.fromkeys(("include_finished", "include_read", "offline"), (True,)),
             "insight_id": ids,
             "name": names,
             "query": [query],
