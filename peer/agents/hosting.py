@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, closing, suppress
 from typing import Any
 
+from peer.agents.bindings import update_bindings
 from peer.agents.call_archive import archive_calls
 from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.kept_servers import stop_kept_servers
@@ -490,6 +491,7 @@ def _store_config(host: LocalPeer, database: Home, config: AgentConfig, content:
     with keep_spare_definition(database), database.transaction():
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
+        update_bindings(host, database, previous)
         state.put(state_keys.AGENT_DEFINITION, content)
         reset_problems(database)  # The next use reports them again.
         database[TurnStore].set_review_due(is_due=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.agents.bindings import list_moved_connections
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.connections import list_moved_secrets
 from peer.agents.definition.description import (
@@ -47,6 +48,8 @@ def list_plan_risks(plan: AgentPlan) -> Iterator[str]:
     if any(locate_formats(definition.content.decode(errors="replace"))):
         yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
     yield from list_moved_secrets(plan.config, plan.previous, load_connection_secrets(plan.folder))
+    for _, moved in list_moved_connections(plan.config, plan.previous):
+        yield f"{moved.name} has a new address, so its earlier rules wait for you in `peer approve`"
     if plan.previous is None and plan.config.has_sandbox:
         yield from list_usable_agents(plan.request.host, plan.name)
     yield from list_risks(plan.config)

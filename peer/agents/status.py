@@ -392,11 +392,12 @@ def list_approved_grants(agent: LocalPeer) -> list[str]:
 
 def list_grants(host: LocalPeer, agent: LocalPeer) -> list[str]:
     """Return a phrase for each grant of an agent, and with each rule how much of it is used."""
-    from peer.agents.connections.rules import describe_usage  # As above.
+    from peer.agents.bindings import describe_suspensions  # As above.
+    from peer.agents.connections.rules import describe_usage
 
     config = load_agent_config(agent.home)
     grants = describe_grants(host, config, config, partial(describe_usage, agent))
-    return [*grants, *list_approved_grants(agent)]
+    return [*grants, *list_approved_grants(agent), *describe_suspensions(host, agent)]
 
 
 def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:

@@ -20,6 +20,11 @@ from soma_protocol.records import NamedTuple
 
 HOST_FILE = "host"  # In an agent's identity directory: the name of its host's identity directory.
 
+# The rows of an agent's table `approval` that `peer.agents.bindings` describes, and their subjects.
+BINDING_KIND = "binding"
+PERSON_BINDING, SENDER_BINDING, RULE_BINDING = "person/", "sender/", "rule/"
+CHAT_HOLDER = "chat "  # It starts the holder who is an invited person.
+
 
 class RightKind(Enum):
     """A kind of right that a default sandboxed agent lacks. Its value begins the right's phrase."""
@@ -120,6 +125,16 @@ def list_accepted_senders(home: Home) -> list[str]:
 def list_named_people(home: Home) -> list[str]:
     """Return an agent's `people`, or none for any other peer."""
     return list(_load_fields(home).get("people", ())) if is_agent_home(home) else []
+
+
+def load_bindings(home: Home) -> dict[str, str]:
+    """Return the holder or the address to which each of an agent's grants is bound, by subject."""
+    return dict(home.db.read("SELECT subject, digest FROM approval WHERE kind = ?", BINDING_KIND))
+
+
+def format_member_holder(reuse_count: int) -> str:
+    """Return the text that tells a member from the other holders of its name."""
+    return f"member {reuse_count}"
 
 
 def list_waiting_senders(home: Home) -> set[str]:

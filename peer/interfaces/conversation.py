@@ -33,7 +33,9 @@ from peer.home.text import format_timestamp, one_line
 from peer.home.validation import validate_text
 from peer.service.tick.agents import tick_agent, tick_unattended_agents
 from peer.service.tick.receiving import receive_only
+from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.holders import is_later_holder
 from peer.trust.people import load_people
 from peer.trust.policy import list_own_machines
 from soma_protocol import HOUR_MS
@@ -89,11 +91,24 @@ def list_agents_naming(host: LocalPeer, person: str, *, as_approver: bool = Fals
         with suppress(SomaError), open_agent_records(host, name) as agent:
             config = load_agent_config(agent.home) if agent else None
             lists = [each.approvers for each in config.connections] if config else []
-            if config and any(
+            is_listed = config and any(
                 person in each for each in (lists if as_approver else [config.people])
-            ):
+            )
+            if agent and is_listed and not is_later_holder(host, agent.home, person):
                 names.append(name)
     return names
+
+
+def is_approver(host: LocalPeer, person: str, approval: Approval) -> bool:
+    """Return whether an approval names an invited person, and no earlier holder of their name.
+
+    Another machine's approval may be older than the invitation.
+    """
+    if person not in approval.approvers:
+        return False
+    with suppress(SomaError), open_agent_records(host, approval.agent) as agent:
+        return agent is None or not is_later_holder(host, agent.home, person)
+    return False
 
 
 def find_last_messages(host: LocalPeer, person: str = "") -> dict[str, Message | None]:

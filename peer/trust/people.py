@@ -84,6 +84,8 @@ def save_people_entries(host: LocalPeer, author: str, key: str, people: Iterable
     merged = _merge([*earlier, *people]).values()
     if rows := [[wire.dump(person), *earlier.get(person, signer)] for person in merged]:
         host.home.state.put(state_keys.PEOPLE[author], json.dumps(rows))
+    if version := host.home.state.get(state_keys.RULES_VERSION):  # The tick then binds new names.
+        host.home.state.put(state_keys.RULES_VERSION, version + 1)
 
 
 def _load_entries(host: LocalPeer, author: str) -> dict[Person, Signer]:

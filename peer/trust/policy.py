@@ -34,12 +34,15 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from peer.home.agent_facts import (
+    PERSON_BINDING,
     Guard,
     Right,
     RightKind,
+    format_member_holder,
     is_agent_home,
     list_named_people,
     list_rights,
+    load_bindings,
 )
 from peer.home.effective_documents import find_kept_until
 from peer.home.local_peer import LocalPeer
@@ -269,9 +272,17 @@ class Classifier:
         party = self.get_relation(name)
         is_invited = member is None and "@" not in author
         is_guest = party is Party.GUEST and member is not None and not (member.host or member.pool)
-        if (is_invited or is_guest) and not self._people.isdisjoint([name, *self.list_users(name)]):
+        if is_guest and any(map(self._names_member, [name, *self.list_users(name)])):
             return Party.PERSON
-        return party
+        return Party.PERSON if is_invited and name in self._people else party
+
+    def _names_member(self, name: str) -> bool:
+        """Return whether `people` has a member's name, and means that member (PEOPLE-10)."""
+        member = self._find_member(name)
+        if member is None or name not in self._people:
+            return False
+        holder = format_member_holder(member.reuse_count)
+        return load_bindings(self._home).get(PERSON_BINDING + name, holder) == holder
 
     def classify_sender(self, message: ReceivedMessage, action: Action) -> Party:
         """Return the party of a message's signer, or of the invited person for whom it signed."""

@@ -20,7 +20,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, cached_property, partial
 
-from peer.home.agent_facts import Guard, Right, RightKind, list_accepted_senders
+from peer.home.agent_facts import (
+    SENDER_BINDING,
+    Guard,
+    Right,
+    RightKind,
+    format_member_holder,
+    list_accepted_senders,
+    load_bindings,
+)
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row
@@ -89,7 +97,7 @@ class SenderFilter:
     def accepts_sender(self, author: str, item_id: str | None = None) -> bool:
         """Return the same as `accepts`, but as if the agent had no outlet."""
         sender = self.find_agent(author)
-        if sender is None or not {ALL, sender.name}.isdisjoint(self._listed):
+        if sender is None or ALL in self._listed or self._is_listed(sender):
             return True
         is_exclusive = hears_only_listed(self._listed, self._load_rights(Guard.OWN_SENDER))
         if not (is_exclusive or self.describe_rights(sender)):
@@ -109,6 +117,16 @@ class SenderFilter:
         if is_unconfined and admits_unconfined:
             return True
         return message is not None and self._is_awaited(message, fields)
+
+    def _is_listed(self, sender: Member) -> bool:
+        """Return whether `accept_from` has an agent's name, and means that agent (CAUSE-26)."""
+        if sender.name not in self._listed:
+            return False
+        # `peer agent add` has told the owner which rights their own new agent can use.
+        if self.outlet.is_teammate(sender.name):
+            return True
+        holder = format_member_holder(sender.reuse_count)
+        return load_bindings(self._home).get(SENDER_BINDING + sender.name, holder) == holder
 
     def find_agent(self, author: str) -> Member | None:
         """Return an author's entry in the roster if it is another agent of this cluster."""

@@ -62,6 +62,8 @@ from peer.trust.approvals.kinds import (
 )
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_home_peer
+from peer.trust.holders import select_bound_names
 from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import ActionList, Note
@@ -183,11 +185,23 @@ def decide_call(
             current = current._replace(corrected_fields=names)
         if not approve and (mail := find_unconfirmed_mail(agent, current)):
             agent.home[MailStore].save(mail._replace(state="sent"))  # The next poll files it.
+        for failed in agent.home[CallStore].list_unused_approvals(agent.clock.wall_ms()):
+            if failed.is_identical(call.original):  # This decision replaces the earlier one.
+                agent.home[CallStore].save(failed._replace(approved_until=0))
         decided = current._replace(state="approved" if approve else "denied")
         decided = decided._replace(reason="" if approve else reason)
         decided = decided._replace(decided_by=approver or THE_OWNER)
         save_call(agent, decided._replace(is_approved=approve, sent_at=0))
         _report_decision(agent, compute_approval_id(agent.name, call), decided)
+
+
+def list_approvers(agent: LocalPeer, connection: Connection | None) -> list[str]:
+    """Return a connection's `approvers`, without the names that have lost their first holder."""
+    if connection is None or not connection.approvers:
+        return []
+    host = agent.full_address(get_authorization(agent).get_host(agent.name))
+    with open_home_peer(agent, host) as opened:
+        return select_bound_names(opened or agent, agent.home, connection.approvers)
 
 
 def _report_decision(agent: LocalPeer, approval_id: str, call: StoredCall) -> None:
@@ -200,7 +214,7 @@ def _report_decision(agent: LocalPeer, approval_id: str, call: StoredCall) -> No
     text = f"{approval_id} needs no decision any more: it was {call.decision}.\n{target}"
     note = Note(text=text + (f"\nCorrected: {call.corrected_fields}" * bool(call.corrected_fields)))
     authorization = get_authorization(agent)
-    for name in sorted({THE_OWNER, *connection.approvers} - {call.decided_by}):
+    for name in sorted({THE_OWNER, *list_approvers(agent, connection)} - {call.decided_by}):
         if name == THE_OWNER:
             send_update(agent, find_owner(agent), note, priority=2)
         elif authorization.find_member(name) is None or find_person_state(agent, name) == "joined":
@@ -265,13 +279,14 @@ def _build_approvals(
             context = " and ".join(filter(None, earlier))
             title = _shorten_title(latest) + (f" [earlier: {context}]" if context else "")
             requester = _name_requester(agent, connection, sender) or requester
+        approvers = connection.approvers if connection else ()
         yield replace(
             approval,
             notes=tuple(notes),
             request=request_id,
             request_title=title,
             requester=requester,
-            approvers=connection.approvers if connection else (),
+            approvers=tuple(select_bound_names(host, agent.home, approvers)),
         )
 
 
@@ -470,7 +485,10 @@ def _describe_unused_approval(host: LocalPeer, agent: LocalPeer, call: StoredCal
         next(_build_approvals(host, agent, [call])),
         state="approved",
         summary=f"{agent.name} may repeat this call to {call.connection} once, until {until} UTC",
-        notes=("you approved it, but the service could not be reached or turned it away",),
+        notes=(
+            "you approved it, but the service could not be reached or turned it away",
+            "it covers no other request",
+        ),
         details={},
         is_correctable=False,
     )

@@ -7,8 +7,8 @@ A read is sent as it is. A changing call is first compared with the stored ones 
    of its routine.
 3. Its request's newest input is fetched (`fetching.py`). It is refused if the engine is about to
    get that as steering.
-4. It takes over the approval of an identical call that the service has turned away. Without one,
-   it is held if no rule lets it pass (`matching.py`), or if it is in doubt (`doubt.py`).
+4. It takes over the approval of its request's identical call that the service has turned away.
+   Without one, it is held if no rule lets it pass (`matching.py`), or is in doubt (`doubt.py`).
 5. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
    is done, unknown, or was never sent.
 """
@@ -33,7 +33,7 @@ from peer.agents.connections.doubt import explain_doubt, list_unread_for_call
 from peer.agents.connections.fetching import fetch_from_mailboxes, fetch_from_requester
 from peer.agents.connections.fields import parse_readable_fields
 from peer.agents.connections.kept_servers import find_request_id
-from peer.agents.connections.matching import Verdict, match_call
+from peer.agents.connections.matching import Verdict
 from peer.agents.connections.offering import select_tools
 from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import (
@@ -45,7 +45,7 @@ from peer.agents.connections.permissions import (
 )
 from peer.agents.connections.reply_files import ReplyFolder, keep_reply, load_reply
 from peer.agents.connections.results import CallResult
-from peer.agents.connections.rules import load_history
+from peer.agents.connections.rules import list_suspended_rules, match_rules
 from peer.agents.connections.secrets import mask_files, mask_text
 from peer.agents.connections.states import (
     MAX_HELD_CHARS,
@@ -214,7 +214,7 @@ class ConnectionClient:
         return normalize_call(self._connection, call)
 
     def _match_rules(self, call: Call, turn: TurnRecord) -> Verdict:
-        return match_call(self._connection, call, load_history(self._agent, self._connection))
+        return match_rules(self._agent, self._connection, call)
 
     def _read(self, call: Call, attempt: Attempt) -> CallResult:
         """Make a call that changes nothing, and record it for the trace without its reply."""
@@ -280,8 +280,10 @@ class ConnectionClient:
             raise NotFoundError(
                 f"{call.connection} has no tool {call.method[:80]}", self._mask(remedy)
             )
+        suspended = list_suspended_rules(self._agent.home, self._connection)
         return tools[call.method].is_read_only and any(
-            isinstance(rule, str) and covers_target(rule, call) for rule in self._connection.allow
+            isinstance(rule, str) and covers_target(rule, call) and rule not in suspended
+            for rule in self._connection.allow
         )
 
     def _require_turn(self, attempt: Attempt) -> TurnRecord:
@@ -368,7 +370,7 @@ class ConnectionClient:
             purpose=purpose,
         )
         may_be_corrected = gap or list_unread_for_call(agent, call, turn)
-        approved = None if may_be_corrected else _take_unused_approval(agent, new)
+        approved = None if may_be_corrected else _take_unused_approval(agent, new, turn)
         new = approved or self._apply_rules(new, turn, attempt, gap)
         text = truncate(format_call(new.call), MAX_JOURNAL_CHARS)
         entry_id = agent.home[JournalStore].add_entry(turn.id, CALL, text=text)
@@ -513,15 +515,13 @@ def derive_idempotency_key(agent: LocalPeer, call: Call, turn: TurnRecord) -> st
     return canonical.encode_base32(sha256(text.encode()).digest()[:16])
 
 
-def _take_unused_approval(agent: LocalPeer, new: StoredCall) -> StoredCall | None:
-    """Return a new call with the approval of an identical one that has failed, or None (CALL-8)."""
-    store, turns = agent.home[CallStore], agent.home[TurnStore]
+def _take_unused_approval(agent: LocalPeer, new: StoredCall, turn: TurnRecord) -> StoredCall | None:
+    """Return a new call with the unused approval of its request's identical one (CALL-8)."""
+    store = agent.home[CallStore]
     for failed in store.list_unused_approvals(agent.clock.wall_ms()):
         if not failed.is_identical(new.call) or failed.connection_digest != new.connection_digest:
             continue
-        turn = turns.find_turn(failed.turn_id)
-        request = turns.find_request(turn.request_id) if turn else None
-        if request and request.cancelled_at:
+        if find_request_id(agent, failed) != turn.request_id:
             continue
         store.save(failed._replace(approved_until=0))
         return new._replace(

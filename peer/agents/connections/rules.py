@@ -13,16 +13,19 @@ from urllib.parse import quote
 
 from peer.agents.connections.doubt import describe_lost_limit, find_renewal_time
 from peer.agents.connections.fields import PATH_NAME, Field, dump_values, parse_fields
-from peer.agents.connections.matching import measure_usage
+from peer.agents.connections.matching import Verdict, match_call, measure_usage
 from peer.agents.connections.permissions import CALLS_PER_DAY, covers_target, list_open_fields
 from peer.agents.connections.store import CallStore, PastCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Condition, Connection, Rule
+from peer.agents.definition.connections import describe_address
 from peer.agents.definition.editing import set_rule
 from peer.agents.definition.mailboxes import list_mailbox_risks
-from peer.agents.definition.rules import describe_rule, hash_rule
+from peer.agents.definition.rules import describe_rule, format_rule_binding, hash_rule
+from peer.home.agent_facts import load_bindings
 from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
 from peer.home.text import format_count, one_line
 from peer.trust.approvals.fields import convert_corrections, read_maxima
 from peer.trust.approvals.kinds import RULE_KIND, build_approval, format_id
@@ -31,7 +34,27 @@ from soma_protocol import DAY_MS
 from soma_protocol.records import replace
 
 
-def load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | None:
+def list_suspended_rules(home: Home, connection: Connection) -> list[str | Rule]:
+    """Return the rules that the owner has given for another address of a connection (CALL-38)."""
+    bindings, address = load_bindings(home), describe_address(connection)
+    return [
+        rule
+        for rule in connection.allow
+        if bindings.get(format_rule_binding(connection, rule), address) != address
+    ]
+
+
+def match_rules(agent: LocalPeer, connection: Connection, call: Call) -> Verdict:
+    """Return the verdict of a connection's rules that are in effect, given their use so far."""
+    suspended = list_suspended_rules(agent.home, connection)
+    rules = tuple(rule for rule in connection.allow if rule not in suspended)
+    verdict = match_call(replace(connection, allow=rules), call, _load_history(agent, connection))
+    if verdict == Verdict(None) and any(covers_target(rule, call) for rule in suspended):
+        return Verdict(None, "its rule was given for another address of the connection")
+    return verdict
+
+
+def _load_history(agent: LocalPeer, connection: Connection) -> list[PastCall] | None:
     """Return the `history` for `match_call`. It is empty for a connection that sets no limit."""
     if all(isinstance(rule, str) for rule in connection.allow):
         return []
@@ -45,6 +68,8 @@ def _list_past_calls(agent: LocalPeer, connection: Connection) -> list[PastCall]
 
 def describe_usage(agent: LocalPeer, connection: Connection, rule: str | Rule) -> str:
     """Return a phrase that says how much of a rule the last 24 hours have used."""
+    if rule in list_suspended_rules(agent.home, connection):
+        return "not in effect, because it was given for another address; see `peer approve --all`"
     if lost_limit := describe_lost_limit(agent, rule):
         return lost_limit
     usage = measure_usage(rule, connection, _list_past_calls(agent, connection))

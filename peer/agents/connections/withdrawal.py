@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.agents.connections.approvals import list_approvers
 from peer.agents.connections.kept_servers import find_request_id
 from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.states import compute_approval_id, save_call, settle_call
@@ -51,8 +52,7 @@ def withdraw_call(agent: LocalPeer, id: str) -> StoredCall:
                 f"call {id[:8]} is approved or may have been made, so it cannot be withdrawn",
                 "check its result before you make another in its place",
             )
-        connection = find_connection(agent, call.connection)
-        approvers = connection.approvers if connection else ()
+        approvers = list_approvers(agent, find_connection(agent, call.connection))
         check_may_end(agent, turn, find_request_id(agent, call), f"call {call.id[:8]}", approvers)
         reason = f"{agent.name} decided against it in turn {turn.id}"
         call = save_call(agent, call._replace(state="withdrawn", reason=reason))

@@ -64,6 +64,12 @@ def describe_destination(connection: Connection) -> str:
     return f"`{variables}{join_posix(connection.mcp_command)}`{hosts}"
 
 
+def describe_address(connection: Connection) -> str:
+    """Return the `describe_destination` to which rules are bound. A mailbox adds its account."""
+    account = f" as {connection.user or connection.address}" if connection.imap else ""
+    return describe_destination(connection) + account
+
+
 def describe_recipient(connection: Connection, key: str) -> str:
     """Return the words after "the server" that say where one of a connection's secrets goes."""
     client = connection.oauth

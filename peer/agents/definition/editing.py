@@ -19,10 +19,12 @@ from peer.agents.definition.directory import (
     read_definition,
     write_definition,
 )
-from peer.agents.definition.rules import dump_rule, format_rule_table
+from peer.agents.definition.rules import dump_rule, format_rule_binding, format_rule_table
+from peer.home.agent_facts import BINDING_KIND
 from peer.home.config.toml_lines import KeyPath, scan_statements
 from peer.home.config.toml_source import decode_source, parse_toml
 from peer.home.storage import Home, paths, state_keys
+from peer.trust.approvals.store import ApprovalStore
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -100,6 +102,10 @@ def _store_rule(home: Home, name: str, rule: str | Rule, *, is_present: bool) ->
         allow = connection.allow
         if connection.name == name and is_present != (rule in allow):
             allow = (*allow, rule) if is_present else tuple(old for old in allow if old != rule)
+        if connection.name == name:  # The owner has decided about it at the present address.
+            home[ApprovalStore].delete(
+                kind=BINDING_KIND, subject=format_rule_binding(connection, rule)
+            )
         connections.append(replace(connection, allow=allow))
     save_agent_config(home, replace(config, connections=tuple(connections)))
     if applied := home.state.get(state_keys.AGENT_DEFINITION):

@@ -12,7 +12,8 @@ from decimal import Context, Decimal
 from hashlib import sha256
 from typing import Any
 
-from peer.agents.definition.config import Condition, Rule, dump_rule_fields
+from peer.agents.definition.config import Condition, Connection, Rule, dump_rule_fields
+from peer.home.agent_facts import RULE_BINDING
 from peer.home.config.toml_format import format_key, format_toml
 from peer.home.text import format_count, truncate
 from soma_protocol import canonical
@@ -40,6 +41,11 @@ def parse_pattern(text: str, *, is_http: bool) -> str:
 def hash_rule(rule: str | Rule) -> str:
     """Return the digest by which a stored call names the rule that has let it pass."""
     return sha256(canonical.encode(dump_rule_fields(rule))).hexdigest()[:16]
+
+
+def format_rule_binding(connection: Connection, rule: str | Rule) -> str:
+    """Return the subject of the binding that keeps a rule at its connection's former address."""
+    return f"{RULE_BINDING}{connection.name}/{hash_rule(rule)}"
 
 
 def dump_rule(rule: str | Rule) -> Any:

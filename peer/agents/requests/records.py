@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.mail.threads import describe_author
+from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.store import CALL, THE_OWNER, CallStore, StoredCall
 from peer.agents.journal.store import (
     CANCELLATION,
@@ -338,6 +339,11 @@ def _describe_call(
     approval = "corrected" if call.corrected_fields else "approved" * bool(call.is_approved)
     if call.decided_by not in ("", THE_OWNER):
         approval = f"{approval or 'decided'} by {call.decided_by}"
+    if call.state == "failed" and call.approved_until > agent.clock.wall_ms():
+        until = format_minute(format_timestamp(call.approved_until))
+        command = f"peer approve {compute_approval_id(agent.name, call)} --deny"
+        scope = f"which covers one repeat until {until} UTC, unless you run `{command}`"
+        approval = f"{approval or 'approved'}, {scope}"
     subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
     end_ms = next((_to_time(turn.started_at) for turn in turns if subject in turn.causes), None)

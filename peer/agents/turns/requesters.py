@@ -9,6 +9,7 @@ from peer.agents.turns.store import TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.agent_facts import list_named_people
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.charter_rules import evaluate_policy, is_within_auto_send_limit
@@ -47,7 +48,7 @@ def find_asking_message(agent: LocalPeer, request_id: str) -> StoredMessage | No
     classifier = build_classifier(agent)
     if message.from_person:
         is_reachable = find_person_state(agent, message.from_person) == "joined"
-        is_reachable = is_reachable and classifier.is_named_person(message.from_person)
+        is_reachable = is_reachable and message.from_person in list_named_people(agent.home)
     else:
         party = classifier.classify_sender(message, Action.WAKE)
         is_reachable = party not in (*OUTSIDERS, Party.GUEST)

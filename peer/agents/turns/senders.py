@@ -19,7 +19,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.assignments import AssignmentStore, is_offered_here
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
-from peer.home.agent_facts import find_host_folder
+from peer.home.agent_facts import find_host_folder, list_accepted_senders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.nodes import KnowledgeNode
@@ -181,6 +181,9 @@ def _list_sender_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approv
                 f"{sender.name} may repeat what others have told it",
                 f"{agent.name} has {', '.join(rights)}",
             ]
+        if sender.name in list_accepted_senders(agent.home):
+            reasons = [f"the `accept_from` of {agent.name} means an earlier agent with this name"]
+            reasons += [f"{agent.name} has {', '.join(rights)}"] if rights else []
         extent = f"this covers all that {sender.name} writes or attaches, until you deny it"
         yield replace(approval, notes=(*reasons, extent))
 

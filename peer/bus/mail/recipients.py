@@ -240,17 +240,23 @@ def _resolve_person(
         return Recipient(host, person=text)
     if authorization.find_member(text):
         return None
-    remedy = f"the owner can invite them with `peer channel invite {text}`"
+    remedy = f"the owner can invite them with `peer channel invite {text}`, or approve a successor"
     raise NotFoundError(f"{text} is not in the chat, so nothing was sent", remedy)
 
 
 def find_person_state(agent: LocalPeer, name: str) -> str:
-    """Return an invited person's state as an agent's machine knows it. It is empty if unknown."""
-    from peer.trust.people import load_people  # Few messages need it.
+    """Return an invited person's state as an agent's machine knows it. It is empty if unknown.
+
+    A later holder of the name counts as removed, until the owner has approved them (PEOPLE-10).
+    """
+    from peer.trust.holders import is_later_holder  # Few messages need these.
+    from peer.trust.people import load_people
 
     host = agent.full_address(get_authorization(agent).get_host(agent.name) or agent.name)
     with open_home_peer(agent, host) as opened:
         person = load_people(opened).get(name) if opened else None
+        if opened and person and is_later_holder(opened, agent.home, name):
+            return "removed"
     return person.state if person else ""
 
 

@@ -31,6 +31,7 @@ from peer.channels.formatting import format_reply
 from peer.channels.progress import Chat, Outcome
 from peer.home.caller import require_user
 from peer.home.text import format_count, one_line
+from peer.interfaces.conversation import is_approver
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind, restrict_to_approver
 from peer.trust.approvals.store import Approval, DecisionOptions
@@ -59,7 +60,9 @@ def list_open(chat: Chat) -> list[Approval]:
     ]
     if name := chat.person:
         approvals = [
-            restrict_to_approver(each, name) for each in approvals if name in each.approvers
+            restrict_to_approver(each, name)
+            for each in approvals
+            if is_approver(chat.peer, name, each)
         ]
     return sorted(approvals, key=lambda approval: approval.at)
 

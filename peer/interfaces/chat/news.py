@@ -24,6 +24,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.interfaces.chat.mail import find_machine, list_mail
+from peer.interfaces.conversation import is_approver
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.failed_calls import FAILED_CALL
 from peer.interfaces.views.models import make_action_item
@@ -109,7 +110,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
             entries.append(_describe_item(peer, item))
     for hooks in list_hooks(ChatHooks):
         entries = hooks.revise_notifications(peer, entries)
-    entries += [copy for entry in entries for copy in _copy_for_approvers(entry)]
+    entries += [copy for entry in entries for copy in _copy_for_approvers(peer, entry)]
     mail = list_mail(peer, agents, since_ms, open_mail)
     return [*(entry._replace(item=open_mail.get(entry.key)) for entry in mail), *entries]
 
@@ -190,9 +191,11 @@ def _describe_approval(
     )
 
 
-def _copy_for_approvers(entry: Notification) -> Iterator[Notification]:
+def _copy_for_approvers(peer: LocalPeer, entry: Notification) -> Iterator[Notification]:
     for name in entry.approval.approvers if entry.approval else ():
         assert entry.approval is not None
+        if not is_approver(peer, name, entry.approval):
+            continue
         approval = restrict_to_approver(entry.approval, name)
         text, is_awaited = describe_approval(approval).text, approval.requester == name
         yield entry._replace(text=text, approval=approval, person=name, is_urgent=is_awaited)

@@ -61,7 +61,9 @@ def _list_requests(chat: Chat) -> tuple[list[RequestSummary], bool]:
     """Return the person's open requests, and whether some may be missing."""
     refresh_copies(chat.peer)
     board = load_board(chat.peer)
-    return board.list_of_person(chat.person), bool(board.gaps)
+    agents = list_agents_naming(chat.peer, chat.person)  # The others' may be a predecessor's.
+    requests = [each for each in board.list_of_person(chat.person) if each.agent in agents]
+    return requests, bool(board.gaps)
 
 
 def _format_requests(chat: Chat) -> str:

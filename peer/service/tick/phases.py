@@ -299,17 +299,20 @@ def _share_approvals(peer: LocalPeer) -> None:
 
 
 def _share_rules(peer: LocalPeer, authorization: Authorization) -> None:
-    """Share the agents' rules if they or the machines may have changed, and else once a day."""
+    """Bind the agents' grants and share their rules, after any change and once a day."""
     state = peer.home.state
     if not (state.get(state_keys.RULES_VERSION) and authorization.roster):
         return
     names = state.list_suffixes(state_keys.SHARED_RULES)
     epochs = [find_epoch(peer, peer.full_address(name)) for name in names]
     versions = (state.get(state_keys.RULES_VERSION), authorization.roster.version)
-    stamp = ascii((versions, state.age_days, epochs))
+    holders = [member.reuse_count for member in authorization.roster.members]  # Also by tickets.
+    stamp = ascii((versions, state.age_days, epochs, len(holders), sum(holders)))
     if stamp != state.get(state_keys.RULES_STAMP):
+        from peer.agents.bindings import review_bindings
         from peer.bus.mail.approvals import share_rules
 
+        review_bindings(peer)
         share_rules(peer)
         with peer.home.transaction(durable=False):
             state.put(state_keys.RULES_STAMP, stamp)
@@ -397,8 +400,8 @@ def _write_results(tick: Tick) -> None:
     if authorization.may_act:
         if not get_worker_pool(peer.name):
             withdraw_obsolete_approvals(peer)
-            _share_approvals(peer)
             _share_rules(peer, authorization)
+            _share_approvals(peer)
             advance_approvals(peer)
             send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):

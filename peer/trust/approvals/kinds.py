@@ -102,6 +102,7 @@ RULE_KIND = "rule"  # A rule of an agent. It is never open, and denying it revok
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
+    "holder": "peer.agents.bindings:HolderApprovals",
     "outlet": "peer.agents.turns.senders:OutletApprovals",
     "proposed_change": "peer.agents.proposals.lifecycle:ProposalApprovals",
     RULE_KIND: "peer.agents.connections.rule_approvals:RuleApprovals",
@@ -207,7 +208,7 @@ def request_update(peer: LocalPeer) -> None:
 
 
 def request_rule_update(peer: LocalPeer) -> None:
-    """Have the next tick compare the rules of a host's agents with those that it has shared."""
+    """Have the next tick review the bindings of a host's agents, and share changed rules."""
     with peer.home.db.atomic(durable=True):
         version = peer.home.state.get(state_keys.RULES_VERSION)
         peer.home.state.put(state_keys.RULES_VERSION, version + 1)

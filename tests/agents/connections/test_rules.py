@@ -20,7 +20,6 @@ from peer.agents.connections.clients import open_transport, send_approved_calls
 from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.transport import NoReplyError, NotSentError, Reply
 from peer.agents.definition.config import Condition, Rule
-from peer.agents.runner.control import cancel_turn
 from peer.home.storage import state_keys
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Question
@@ -158,29 +157,36 @@ def refuse_approved_call(till: Till, refusal: Any, corrected: Call | None = None
 @pytest.mark.parametrize(
     "refusal", [*(Reply("no", True, status) for status in (401, 408, 429)), NotSentError("down")]
 )
-def test_refused_approval_covers_one_identical_call_of_a_later_request(
+def test_refused_approval_covers_one_identical_call_of_its_request(
     till: Till, refusal: Any
 ) -> None:
     """CALL-8."""
     corrected = HELD._replace(data="euros=4")
     refuse_approved_call(till, refusal, corrected)
-    begin_request(till)
     till.outcomes = [refusal]
     assert [till.call(HELD).state for _ in range(3)] == ["failed", "done", "held"]
     assert till.sent == [corrected] * 3
 
 
-@pytest.mark.parametrize("ending", ["a day", "other values", "cancellation", "error", "new URL"])
+@pytest.mark.parametrize("ending", ["a day", "other values", "another request", "new URL"])
 def test_refused_approval_covers_nothing_else(till: Till, ending: str) -> None:
     """CALL-8."""
-    refuse_approved_call(till, Reply("no", True, 422 if ending == "error" else 429))
-    if ending == "cancellation":
-        cancel_turn(till.agent)
+    refuse_approved_call(till, Reply("no", True, 429))
+    if ending == "another request":
+        begin_request(till)
+    if ending == "a day":
+        till.change(approved_until=till.stored.approved_until - DAY_MS)
     if ending == "new URL":
         till.define(replace(SHOP, url="https://other.test"))
-    begin_request(till, DAY_MS if ending == "a day" else 0)
     call = HELD._replace(data="euros=6") if ending == "other values" else HELD
     assert till.call(call).state == "held"
+
+
+def test_approval_of_a_call_that_the_service_has_answered_is_used_up(till: Till) -> None:
+    """CALL-8."""
+    refuse_approved_call(till, Reply("no", True, 422))
+    assert [till.call(HELD).state for _ in range(2)] == ["done", "held"]
+    assert till.sent == [HELD]
 
 
 def define(shop: Shop, rules: str, code: int = 0) -> Any:
@@ -364,3 +370,37 @@ def test_held_call_and_its_approval_have_one_id_until_the_content_changes(till: 
     held_id = till.call(HELD).id[:8]
     assert compute_approval_id("clerk", till.stored) == held_id
     assert compute_approval_id("clerk", till.change(data="euros=6")) != held_id
+
+
+@pytest.mark.costly
+def test_unused_approval_is_listed_in_its_request_until_it_is_denied(shop: Shop) -> None:
+    """CALL-8."""
+    define(shop, "")
+    [approval] = ask(shop, 500)
+    shop.server("approve", approval["id"])
+    with shop.server.open("books") as agent:
+        send_approved_calls(agent, Mock(side_effect=NotSentError("it is down")))
+
+    def show_request() -> str:
+        return shop.server("request", "show", approval["request"], "--json").stdout
+
+    [id] = re.findall(r"peer approve (\w+) --deny", show_request())
+    shop.server("approve", id, "--deny")
+    assert "--deny" not in show_request()
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("rule", ['allow = ["POST /refunds"]\n', RULE], ids=["string", "table"])
+def test_rule_applies_at_a_new_address_only_once_that_is_approved(shop: Shop, rule: str) -> None:
+    """CALL-38."""
+    define(shop, rule)
+    file = shop.directory / "agent.toml"
+    file.write_text(re.sub(r'(url = "[^"]*)', r"\1/v2", file.read_text()))
+    assert "peer approve" in shop.server("agent", "add", "books", "--yes").stderr
+    shop.server("agent", "add", "books", "--max-turns", "50", "--yes")
+    shop.sync()
+    approvals = {each["kind"]: each for each in ask(shop, 500)}
+    assert (sorted(approvals), list_paid(shop)) == (["call", "holder"], [])
+    shop.server("approve", approvals["holder"]["id"])
+    ask(shop, 400)
+    assert list_paid(shop) == [400]

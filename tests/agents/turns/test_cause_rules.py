@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.agents.bindings import update_bindings
 from peer.agents.connections.actions import attach_journal
 from peer.agents.runner import lifecycle
 from peer.agents.turns import causes
@@ -373,3 +374,19 @@ def test_handled_request_waits_only_for_an_awaited_outcome(outcome: Any, state: 
     """REQUEST-2."""
     inputs = [Cause("message", "a", "handled", 0), Cause("call", "b", outcome, 0, parent_turn=1)]
     assert derive_state(inputs) == state
+
+
+@pytest.mark.parametrize(("host", "state"), [("ben", "unaccepted"), ("kay", "pending")])
+def test_accept_from_covers_a_later_holder_of_a_name_only_if_it_has_the_same_owner(
+    office: Office, host: str, state: str
+) -> None:
+    """CAUSE-26."""
+    network = office.network
+    configure_agent(office.agent, accept_from=("reader",))
+    with office.agent.home.transaction():
+        update_bindings(network.peers["kay"], office.agent.home)
+    network.roles["reader"] = (f"agent/{host}",)
+    network.reuse_name("reader")
+    configure_agent(network.peers["reader"], **SANDBOXED)
+    network.run_rounds(2, hours=0)
+    assert office.get_state(office.receive("reader", NOTE)) == state

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from contextlib import closing
 
 import pytest
@@ -209,9 +210,47 @@ def test_new_holder_of_a_name_does_not_answer_the_question_to_the_former(open_of
     office.join("cleaner")
     office.say(office.owner, "Ask cleaner")
     remove_person(office.reader, "cleaner")
-    [answer] = office.say(office.join("cleaner"), "Hello.")[-1:]
+    successor = office.join("cleaner")
+    decide(office.shop.host, list_pending(office.shop.host)[0], approve=True)
+    [answer] = office.say(successor, "Hello.")[-1:]
     assert "cleaner (teammate): Hello." in answer.text
     assert count_texts(office.owner, "Hello.") == 0
+
+
+@on_either_machine
+def test_new_person_with_an_old_name_has_no_right_until_the_owner_approves(
+    open_office, is_remote: bool
+) -> None:
+    """PEOPLE-10."""
+    office = open_office(is_remote=is_remote)
+    first = office.join("manager")
+    office.say(office.owner, "Refund 500")
+    buttons = find_approval(first).buttons
+    remove_person(office.reader, "manager")
+    second = office.join("manager")
+    office.say(second, "Hello.")
+    office.say(second, "/approve")
+    second.press_data(second.messages[-1], buttons["Approve"])
+    send_items(office.reader, ["clerk"], [Question(text="Hello.")], from_person="manager")
+    office.run()
+    assert [count_texts(second, text) for text in ("500", "Hello.")] == [0, 0]
+    assert office.bodies == []
+    [approval] = [each for each in list_pending(office.shop.kay) if "manager" in each.summary]
+    decide(office.shop.kay, approval, approve=True)
+    office.run()
+    assert "manager (teammate): Hi." in office.say(second, "Hi.")[-1].text
+    second.press(find_approval(second), "Approve")
+    office.run()
+    assert office.bodies == [{"amount": 500}]
+
+
+def test_person_who_is_invited_again_with_the_same_account_keeps_the_rights(open_office) -> None:
+    """PEOPLE-10."""
+    office = open_office()
+    cleaner = office.join("cleaner")
+    remove_person(office.reader, "cleaner")
+    office.say(cleaner, office.invite("cleaner"))
+    assert "cleaner (teammate): Hello." in office.say(cleaner, "Hello.")[-1].text
 
 
 def test_agent_add_warns_of_each_persons_rights_and_of_an_unknown_name(open_office) -> None:
@@ -281,3 +320,33 @@ def test_member_with_a_machine_asks_and_approves_only_where_it_is_named(open_off
         office.run()
         assert manager("approve", "--json").json == []
         assert len(list_pending(office.shop.host)) == 1
+
+
+@pytest.mark.parametrize("was_member", [False, True])
+def test_new_member_with_an_old_name_has_no_right_until_the_owner_approves(
+    open_office, was_member: bool
+) -> None:
+    """PEOPLE-10."""
+    office = open_office()
+    if was_member:
+        former, closer = open_member(office, "manager")
+        with closer:
+            office.others.clear()
+        office.shop.laptop("member", "revoke", "manager")
+        shutil.rmtree(former.base)
+    else:
+        office.join("manager")
+        remove_person(office.reader, "manager")
+    manager, closer = open_member(office, "manager")
+    with closer:
+        office.say(office.owner, "Refund 500")
+        manager("send", "clerk", "Refund 600", "--kind", "question")
+        office.run()
+        assert manager("approve", "--json").json == []
+        assert office.list_requests() == [("server", "waiting")]
+        [approval] = [each for each in list_pending(office.shop.host) if each.kind == "holder"]
+        decide(office.shop.host, approval, approve=True)
+        manager("send", "clerk", "Refund 700", "--kind", "question")
+        office.run()
+        amounts = [each["fields"]["amount"] for each in manager("approve", "--json").json]
+        assert sorted(amounts) == [500, 700]

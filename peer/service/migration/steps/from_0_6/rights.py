@@ -107,8 +107,8 @@ def _add_rule(agent: StoredPeer, config: Json, call: Json) -> None:
             tables = (agent.definition or {}).get("connections", {})
             tables.get(connection["name"], {}).setdefault("allow", []).append(target)
         agent.notes.append(
-            f"{subject} is now in `allow` of its agent.toml. It still has no limit, and now "
-            "outlasts a change of the connection's address. To revoke it, see `peer approve --all`."
+            f"{subject} is now in `allow` of its agent.toml. It still has no limit. To revoke "
+            "it, see `peer approve --all`."
         )
 
 

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+from peer.service.migration.steps.from_0_7.bindings import bind_names
 from peer.service.migration.steps.from_0_7.mail_rules import report_mail_rules
 from peer.service.migration.steps.from_0_7.notices import record_notices
 from peer.service.migration.steps.from_0_7.origins import add_origins
 from peer.service.migration.steps.from_0_7.private_insights import mark_private_input
 from peer.service.migration.steps.from_0_7.searches import note_lost_searches
 
-PHASES = (add_origins, mark_private_input, note_lost_searches, record_notices, report_mail_rules)
+PHASES = (
+    add_origins,
+    mark_private_input,
+    note_lost_searches,
+    record_notices,
+    report_mail_rules,
+    bind_names,
+)
