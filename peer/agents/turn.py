@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from peer.agents.request_summaries import RequestSummary
     from peer.agents.requests.submission import Claim
     from peer.bus.mail.message import Message
-    from peer.bus.mail.send import Kind, Sent
+    from peer.bus.mail.send import InsightMatch, Kind, Sent
     from peer.knowledge.insights.feedback import Verdict
     from peer.knowledge.insights.recall import RecallResult
     from soma_protocol.messages import Severity
@@ -153,6 +153,7 @@ class Turn[PeerT]:
         open_questions: In a continuation, the original question.
         briefing: All data of the turn, such as its `causes`, `goals`, `team` and `insights`.
         prompt: The briefing as text for a model.
+        matches: The insights that resemble each question to all of this turn, by its id.
     """
 
     def __init__(
@@ -172,6 +173,7 @@ class Turn[PeerT]:
         self.open_questions = briefing.open_questions
         self.briefing = briefing
         self.prompt = prompt
+        self.matches: dict[str, Sequence[InsightMatch]] = {}
 
     def send(self, to: str, text: str, *, attachments: _Paths = ()) -> str:
         """Send a note, and return its id.
@@ -199,7 +201,7 @@ class Turn[PeerT]:
 
         A later turn continues this one with the answers to all of its questions. The `re` of an
         answer is this id. `attachments` is as in `send`. A question to `all` can have `topics`, and
-        every member can read it.
+        every member can read it. `matches` then has the insights that resemble it.
 
         A squad's name asks one of its members. A question waits until the one with the id `after`
         is done. One that `is_offer` goes to the first of a squad, or of all, that claims it. It
@@ -207,7 +209,9 @@ class Turn[PeerT]:
         """
         paths = self._locate_files(attachments)
         if to == "all" and not (after or is_offer or goal):
-            return self._operations.ask(text, topics=topics, attach=paths).ids[0]
+            sent = self._operations.ask(text, topics=topics, attach=paths)
+            self.matches[sent.ids[0]] = sent.matches
+            return sent.ids[0]
         sent = self._operations.send(
             to,
             text,

@@ -13,6 +13,7 @@ from soma_protocol.messages import (
 
 # A whole insight may not fit into a message to another cluster. The answer also cites its id.
 MAX_INSIGHT_CHARS = 2_000
+MATCH_LABEL = "Possibly related:"
 
 
 def store_knowledge(received: Received, view: HandlerView) -> list[Effect]:
@@ -26,7 +27,7 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
 
 
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
-    """Handle a question by quoting the one insight that answers it, if there is one.
+    """Handle a question by quoting the one insight that clearly matches it, if there is one.
 
     An agent answers a direct question itself, in a turn. `peer.service.tick.questions` follows up
     on published questions.
@@ -71,4 +72,4 @@ def quote_insight(insight: FoundInsight) -> Answer:
         details.append("contested")
     if body.repository:
         details.append(f"repository {body.repository}")
-    return Answer(text=f"{text} ({', '.join(details)})", insights=(insight.item.id,))
+    return Answer(text=f"{MATCH_LABEL} {text} ({', '.join(details)})", insights=(insight.item.id,))

@@ -57,7 +57,7 @@ class Recorder:
                     time_s,
                     peer.address,
                     audience,
-                    kind,
+                    "match" if auto and fields.get("body", {}).get("insights") else kind,
                     text,
                     fields.get("re"),
                     bool(auto),

@@ -32,7 +32,7 @@ class SimulatedTurn:
 
 @dataclass(frozen=True)
 class SimulatedMessage:
-    """A note, question, answer or alert that an agent or an owner has sent.
+    """A note, question, answer or alert that an agent or an owner has sent, or a `match`.
 
     Attributes:
         to: The recipient, or `all`.

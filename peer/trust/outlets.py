@@ -54,6 +54,9 @@ def _hash_texts(texts: Iterable[str]) -> str:
     return hashlib.sha256(data).hexdigest()[:_DIGEST_CHARS]
 
 
+_INPUT_ONLY = _hash_texts(())  # The digest of an author without private data of its own.
+
+
 def _index_private_data(rights: Iterable[Right]) -> dict[str, Right]:
     """Return an agent's private data by an ID that changes with its name and its address."""
     return {_hash_texts([right.describe()]): right for right in rights}
@@ -75,12 +78,6 @@ def hash_private_data(home: Home, rights: Iterable[Right]) -> str | None:
     """
     ids = _index_private_data(rights)
     return _hash_texts(ids) if ids or home.state.has(state_keys.HAS_PRIVATE_INPUT) else None
-
-
-def _get_digest(fields: Row) -> str | None:
-    """Return an item's `private_data` if its author had connections or folders of its own."""
-    digest: str | None = fields.get("private_data")
-    return None if digest == _hash_texts(()) else digest
 
 
 class OutletFilter:
@@ -124,8 +121,10 @@ class OutletFilter:
         return self._awaits_approval(self._load_item(item_id))
 
     def _awaits_approval(self, fields: Row) -> bool:
-        # An item may quote a connection that its author has lost since.
-        return self.needs_approval or (bool(_get_digest(fields)) and not self._is_approved)
+        # An item may quote a lost connection. Mere input may instead be this agent's own data.
+        digest = fields.get("private_data")
+        is_own_data = digest == _INPUT_ONLY and self._load_rights(self._home, Guard.PRIVATE_DATA)
+        return self.needs_approval or bool(digest and not (is_own_data or self._is_approved))
 
     @cached_property
     def teammates(self) -> list[Member]:
@@ -201,7 +200,7 @@ class OutletFilter:
 
     def _precedes_heartbeat(self, fields: Row) -> bool:
         """Return whether an item's author had private data that is not announced here yet."""
-        if not (digest := _get_digest(fields)):
+        if (digest := fields.get("private_data")) in (None, _INPUT_ONLY):
             return False
         name = fields["author"].removesuffix(f"@{self._cluster}")
         if digest == _hash_texts(self.private_data.get(name, {})):

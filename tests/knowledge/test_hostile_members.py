@@ -38,7 +38,7 @@ def test_outsiders_objection_does_not_suppress_an_answer(
         Insight(text="No.", supersedes=(subject_id,)) if is_replacement else Dispute(reason="no")
     )
     publish(network, "eve", objection, re=subject_id)
-    assert FACT in (ask_question(network.peers["ann"], QUESTION).answer or "")
+    assert FACT in ask_question(network.peers["ann"], QUESTION).matches[0].text
 
 
 @pytest.mark.integration

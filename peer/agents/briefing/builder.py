@@ -479,7 +479,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
                 id=message.id,
                 sender=peer.short_name(message.sender),
                 to=ALL if message.audience == ALL else peer.name,
-                kind=message.kind,
+                kind="match" if message.is_match else message.kind,
                 text=causes.get_text(message) + (_NO_FILES if paths is None else ""),
                 thread=message.thread,
                 authority=causes.get_authority(peer, message),

@@ -91,8 +91,9 @@ class TurnMessage(JsonModel):
         id: Its id, for `Turn.reply`.
         sender: The sender's name.
         to: The agent's name, or `all` if the message went to the whole team.
-        kind: `note`, `question`, `answer` or `alert`, or `event` for the data and the files of a
-            routine's run. An event has the routine as its sender, and takes no reply.
+        kind: `note`, `question`, `answer` or `alert`; `match` for an insight that only resembles
+            the agent's question; or `event` for the data and the files of a routine's run. An event
+            has the routine as its sender, and takes no reply.
         text: Its complete text.
         thread: The id of the first message of its conversation.
         authority: `owner` for the agent's user in person, `teammate` for another trusted person or

@@ -443,7 +443,7 @@ def _derive_sent_state(sender: LocalPeer, message: StoredMessage) -> tuple[Reque
         return "queued", "a steward must approve it first"
     for reply in reversed(list_replies(sender, message)):
         head = load_readable_head(reply)
-        if reply.author == message.audience and head and not head.is_interim:
+        if reply.author == message.audience and head and not (head.is_interim or reply.is_match):
             body = canonical.decode(reply.data).get("body") or {}
             if body.get("is_cancellation"):
                 return "cancelled", ""

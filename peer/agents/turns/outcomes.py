@@ -2,7 +2,8 @@
 
 Every question, task or proposal of a turn is an awaited outcome. The replies to a question arrive
 as further outcomes, and wake nothing. When a journal has no awaited outcome left, its inputs
-become pending again, and their next turn gets all that has arrived.
+become pending again, and their next turn gets all that has arrived. A *match*, which only quotes a
+similar insight, ends no wait.
 
 All functions require a transaction.
 """
@@ -51,8 +52,9 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
         return False
     question = find_message(peer, asked.subject)
     is_from_audience = question is None or build_classifier(peer).is_from_audience(question, reply)
-    # The agent's own home offers a new insight as an answer, for which the wait does not end.
-    if not (is_from_audience or (reply.is_internal and asked.state == "awaited")):
+    # A late match is passive mail, because it would otherwise continue the request.
+    is_open = asked.state == "awaited" or (asked.state == "arrived" and asked.turn_id is None)
+    if not is_from_audience or (reply.is_match and not is_open):
         return False
     if asked.state == "dropped" or not store.list_inputs(asked.journal_id or 0):
         return True  # No turn may carry on with a request that was cancelled or replaced.
@@ -70,7 +72,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
     is_final = is_final and not _may_be_followed(peer, asked, reply)
     if head.is_interim and "reopen" in TRANSITIONS[asked.state]:
         apply_event(peer, asked._replace(added_at=now_ms, text="", turn_id=None), "reopen")
-    elif is_from_audience and is_final and "settle" in TRANSITIONS[asked.state]:
+    elif is_final and "settle" in TRANSITIONS[asked.state]:
         apply_event(peer, asked, "settle")
     return True
 
@@ -79,7 +81,7 @@ def _may_be_followed(peer: LocalPeer, asked: Cause, reply: StoredMessage) -> boo
     """Return whether an automatic reply ends no wait, because another peer may yet answer."""
     if reply.auto and reply.kind == Note.kind:
         return statistics.may_be_reassigned(peer.home.db, asked.subject)
-    return _precedes_search(peer, asked, reply)
+    return reply.is_match
 
 
 def _find_assignment(peer: LocalPeer, question_id: str) -> Assignment | None:
@@ -88,16 +90,6 @@ def _find_assignment(peer: LocalPeer, question_id: str) -> Assignment | None:
     from peer.bus.mail.assignments import AssignmentStore  # Few ticks need it.
 
     return peer.home[AssignmentStore].find(question_id)
-
-
-def _precedes_search(peer: LocalPeer, asked: Cause, reply: StoredMessage) -> bool:
-    """Return whether a reply only quotes an insight, while a region may have better ones."""
-    node = peer.home.nodes.get(asked.subject) if reply.auto and reply.kind == Answer.kind else None
-    if node is None:
-        return False
-    from peer.knowledge.questions import findings  # An idle tick does not need it.
-
-    return findings.is_searched_above(peer) and findings.has_left_cluster(peer, node)
 
 
 def _may_be_early(reply: StoredMessage) -> bool:
@@ -119,7 +111,8 @@ def settle_reordered_questions(peer: LocalPeer) -> None:
         replies = [
             (reply, head)
             for reply in peer.home.messages.list_thread(question.thread)
-            if reply.kind in _REPLY_KINDS and not (reply.is_local or reply.is_internal)
+            if reply.kind in _REPLY_KINDS
+            if not (reply.is_local or reply.is_internal or reply.is_match)
             if build_classifier(peer).is_from_audience(question, reply)
             if (head := load_readable_head(reply)) and head.re == question.id
         ]

@@ -238,7 +238,7 @@ def _list_outlet_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approv
         agent=agent.name,
     )
     holdings = _describe_private_data(senders.outlet) or [
-        f"{agent.short_name(author)} had a connection or a folder when it wrote this"
+        f"{agent.short_name(author)} had worked with private data when it wrote this"
     ]
     if len(holdings) > _MAX_NOTES:
         holdings[_MAX_NOTES:] = ["; ".join(holdings[_MAX_NOTES:])]

@@ -217,8 +217,8 @@ class Mailbox:
         is_open = may_be_reassigned(self.home.db, stored.id)
         return any(
             reply.kind in (*REPLY_KINDS, _COMPLETION) and not reply.details.get("is_interim")
-            for _, reply in self._list_responses(stored)
-            if not (is_open and reply.auto and reply.kind == "note")
+            for entry, reply in self._list_responses(stored)
+            if not (entry.is_match or (is_open and reply.auto and reply.kind == "note"))
         )
 
     def _list_responses(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:

@@ -58,6 +58,7 @@ from peer.home.secrets import SecretDetector
 from peer.home.shared_folder import DEFAULT_STALL_HINT
 from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import SentPage
+from peer.home.text import JsonModel
 from peer.home.validation import (
     validate_text,
     validate_topics,
@@ -244,6 +245,19 @@ def _make_size_error(error: ValueError) -> UsageError:
 
 
 @record
+class InsightMatch(JsonModel):
+    """An insight that resembles a question, and need not answer it.
+
+    Attributes:
+        id: The insight's id.
+        text: Its untrusted text, followed by its author, certainty and date.
+    """
+
+    id: str
+    text: str
+
+
+@record
 class Sent:
     """The result of sending or publishing items.
 
@@ -254,8 +268,7 @@ class Sent:
             awaits a steward's approval.
         waiting: The ids of the items that await approval.
         preferred_peers: The peers that a question was addressed to first; see `Peer.ask`.
-        answer: The answer to a question that the asker's own home has, which is untrusted text.
-        answer_id: The id of that answer, by which it can be endorsed or disputed.
+        matches: The insights in the asker's home that resemble a question.
         warnings: Hints that a session, or an address in another cluster, may be mistyped.
         addresses: The entries of `to`, each followed by `/SESSION` if it names a session.
         repository: The repository to which an insight applies, or None for all; see `Peer.share`.
@@ -277,8 +290,7 @@ class Sent:
     preferred_peers: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
-    answer: str | None = None
-    answer_id: str | None = None
+    matches: tuple[InsightMatch, ...] = ()
     repository: str | None = None
     squad: str | None = None
     retracted: tuple[str, ...] = ()

@@ -188,6 +188,7 @@ def _wrap_marks(
             reply.is_local
             and reply.thread != reply.id
             and (reply.kind == "answer" or not reply.auto)
+            and not reply.is_match
         ):
             answered_ids.update(_list_answered_ids(peer, reply))
     read, answered = sorted(read_ids), sorted(answered_ids)

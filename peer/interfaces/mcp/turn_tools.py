@@ -31,7 +31,7 @@ from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result, list_operation_handlers
 from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operation import find_operation
-from peer.interfaces.operations.knowledge.add import describe_earlier_insights
+from peer.interfaces.operations.knowledge.add import describe_earlier_insights, describe_matches
 from peer.interfaces.operations.message.reply import reply as reply_operation
 from peer.knowledge.questions.findings import is_searched_above
 from peer.trust.governance.authorization import get_authorization
@@ -84,6 +84,7 @@ def send_message(
         )
     )
     yield _describe_sent(sent)
+    yield from describe_matches(sent)
     yield from [_OLD_FILES] if sent.is_duplicate and attachments else []
     yield from [f"Nobody has it yet: {sent.reason}."] if sent.reason else []
     if kind != "note":

@@ -309,17 +309,13 @@ def _order_rivals(hits: Sequence[SearchHit], reader: str, min_share: float) -> l
 def _outranks(leader: SearchHit, hit: SearchHit, reader: str) -> bool:
     """Return whether an insight's author is so far ahead of a rival's that the rival is hidden.
 
-    A mere lack of ratings hides neither the team from another cluster, nor the reader or the team's
-    people from anyone.
+    Rivals only share words, and may state different facts. A mere lack of ratings therefore hides
+    no insight of the reader's cluster.
     """
     if leader.reputation.expectation - hit.reputation.expectation <= MAX_SCORE_GAP + 1e-9:
         return False
-    node = hit.node
-    cluster = cluster_of(reader)
-    if cluster_of(node.author) != cluster or hit.reputation.bad > hit.reputation.good:
-        return True
-    is_protected = node.author == reader or node.item.head.is_by_user
-    return cluster_of(leader.node.author) == cluster and not is_protected
+    is_linked = cluster_of(hit.node.author) != cluster_of(reader)
+    return is_linked or hit.reputation.bad > hit.reputation.good
 
 
 def protect_reserved(hits: Sequence[SearchHit]) -> list[SearchHit]:

@@ -1,7 +1,7 @@
-"""Questions: answering them from stored insights, and routing them to one agent at a time.
+"""Questions: matching them with stored insights, and routing them to one agent at a time.
 
-- `asking` publishes a question, after looking for its answer in the asker's own home.
-- `lookup` finds the one insight that answers a question.
+- `asking` publishes a question, after looking for matches in the asker's own home.
+- `lookup` finds the insights that match a question.
 - `history` derives a question's state from the stored items.
 - `routing` chooses the peer whose agent should research a question.
 - `linked` and `findings` read the results of a question that has left its cluster.

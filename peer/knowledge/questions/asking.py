@@ -1,7 +1,6 @@
-"""Publish a question, and answer it from the asker's own home where that is possible.
+"""Publish a question, and return the insights in the asker's own home that resemble it.
 
-An answer from the asker's own home is a message within that home. It therefore reaches the inbox
-and the asking session like any other answer, and it cites the item that it repeats.
+A match that a person's home finds later is a message within that home, which cites the insight.
 """
 
 from __future__ import annotations
@@ -10,16 +9,23 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from peer.bus.mail.knowledge_bodies import add_local_topic
-from peer.bus.mail.send import ItemOptions, Sent, build_message_body, compose_item, send_items
+from peer.bus.mail.send import (
+    InsightMatch,
+    ItemOptions,
+    Sent,
+    build_message_body,
+    compose_item,
+    send_items,
+)
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import format_insight_date, truncate
-from peer.knowledge.handlers import MAX_INSIGHT_CHARS, quote_insight
+from peer.knowledge.handlers import MATCH_LABEL, MAX_INSIGHT_CHARS, quote_insight
 from peer.knowledge.insights.scope import check_own_squad
 from peer.knowledge.questions.findings import CLOSE_COVERAGE, QuestionMatches, reaches_links
 from peer.knowledge.questions.linked import list_upward_bridges
-from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.questions.lookup import list_matching_insights
 from peer.knowledge.questions.routing import resolve_responders, select_researcher
 from soma_protocol.messages import Answer, Note, Question, build_item
 from soma_protocol.page import ALL
@@ -39,7 +45,7 @@ def ask_question(
     squad: str | None = None,
     files: Sequence[AttachmentSource] = (),
 ) -> Sent:
-    """Publish a question to all peers, and put any answer that this home has into the inbox.
+    """Publish a question to all peers, and look for similar insights in this home.
 
     Must be called outside a transaction.
 
@@ -53,7 +59,7 @@ def ask_question(
         files: Its attachments.
 
     Returns:
-        The result of publishing, with the fields `preferred_peers`, `answer` and `answer_id`.
+        The result of publishing, with the fields `preferred_peers` and `matches`.
 
     Raises:
         UsageError: An argument is invalid.
@@ -71,33 +77,23 @@ def ask_question(
         )
     elif _is_team_first(peer, question) and (researcher := select_researcher(peer, question, None)):
         question = replace(question, preferred_peers=(researcher,))
-    insight = find_answering_insight(peer, question)
-    answer = quote_insight(insight) if insight else None
-    sent = send_items(
-        peer,
-        [ALL],
-        [replace(question, known_answer=answer.insights[0] if answer else None)],
-        files=files,
+    matches = tuple(
+        InsightMatch(insight.item.id, quote_insight(insight).text)
+        for insight in list_matching_insights(peer, question)
     )
-    answer_id = None
-    if answer is not None and not sent.is_duplicate:
-        with peer.home.transaction():
-            answer_id = store_own_answer(peer, sent.ids[0], answer)
-    return replace(
-        sent,
-        preferred_peers=tuple(map(peer.short_name, question.preferred_peers)),
-        answer=answer.text if answer else None,
-        answer_id=answer_id,
-    )
+    question = replace(question, known_answer=matches[0].id if matches else None)
+    sent = send_items(peer, [ALL], [question], files=files)
+    preferred_names = tuple(map(peer.short_name, question.preferred_peers))
+    return replace(sent, preferred_peers=preferred_names, matches=matches)
 
 
 def _is_team_first(peer: LocalPeer, question: Question) -> bool:
-    """Return False if linked clusters may save a teammate's turn, so that a tick decides."""
+    """Return False if linked clusters come first, so that a tick assigns the question."""
     is_agent = is_agent_home(peer.home)
     if not reaches_links(peer, question) or (peer.caller.is_agent and not is_agent):
         return True
     matches = QuestionMatches(peer, question.text)
-    if matches.is_best_linked and (is_agent or matches.expert):
+    if matches.is_best_linked and matches.expert:
         return False
     is_known_in_team = matches.coverage >= CLOSE_COVERAGE and not matches.is_best_linked
     return is_known_in_team or not list_upward_bridges(peer)
@@ -120,18 +116,14 @@ def store_findings(
     now_ms = peer.clock.wall_ms()
     for node in matches:
         source = f"insight {node.id[:8]}, {format_insight_date(node.at)}"
-        text = f"Possibly related: {truncate(node.text, MAX_INSIGHT_CHARS)} ({source})"
+        text = f"{MATCH_LABEL} {truncate(node.text, MAX_INSIGHT_CHARS)} ({source})"
         head = replace(note.head, author=node.author, kind=Answer.kind, at=node.at)
         quotation = build_item(head, Answer(text=text, insights=(node.id,)))
         peer.home.received.add_direct(quotation, peer.address, now_ms)
     peer.home.received.add_direct(note, peer.address, now_ms, is_internal=True)
 
 
-def store_own_answer(peer: LocalPeer, question_id: str, answer: Answer) -> str:
-    """Put an answer that this home has found for its own question into its inbox; return its id.
-
-    Must be called inside a transaction.
-    """
-    item = compose_item(peer, answer, ItemOptions(re=question_id, thread=question_id, depth=1))
+def store_own_match(peer: LocalPeer, question_id: str, match: Answer) -> None:
+    """Put a new match for a person's question into their inbox. Requires a transaction."""
+    item = compose_item(peer, match, ItemOptions(re=question_id, thread=question_id, depth=1))
     peer.home.received.add_direct(item, peer.address, peer.clock.wall_ms(), is_internal=True)
-    return item.id

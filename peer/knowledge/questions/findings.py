@@ -99,10 +99,10 @@ class QuestionMatches:
     def expert(self) -> str | None:
         """The full address of the best match's author among those who offer to answer.
 
-        Without one, and unless a match has most of the question's words, their roles decide.
+        Without one, their roles decide.
         """
         authors = [*find_offers(self._peer, [node.author for node in self.linked])]
-        if not authors and self.coverage <= CLOSE_COVERAGE:
+        if not authors:
             offers = rank_offers(self._peer, self._text, self._keep)
             authors = [node.author for node in offers if is_external(self._peer, node.author)]
         return next(

@@ -1,9 +1,9 @@
 """Derive the state of questions from the items in a home.
 
 A question has two kinds of answers. A *quotation* is an automatic answer that cites an insight. It
-may miss the point, so it closes the question only once the asker endorses it. Any other answer was
-written for the question, by a person or an agent, and closes it unless the asker disputes it. A
-published question is closed in that way only by a peer that is trusted or was asked.
+may miss the point, so it closes the question only once a person who has asked endorses it. Any
+other answer was written for the question, by a person or an agent, and closes it unless the asker
+disputes it. A published question is closed in that way only by a peer that is trusted or was asked.
 
 The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
 time, first through `Question.preferred_peers` and then through `Research` items, and that peer
@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 from functools import cached_property
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -222,7 +223,9 @@ class QuestionHistory:
             return False
         # An endorsement from before the question says nothing about whether it is answered.
         endorsements = knowledge.get_many([edge.id for edge in opinions]).values()
-        if any(node.row_id > self.node.row_id for node in endorsements):
+        is_endorsed = any(node.row_id > self.node.row_id for node in endorsements)
+        # An agent may have rated the insight for another request.
+        if is_endorsed and not (self.is_quotation(answer) and is_agent_home(self._peer.home)):
             return True
         author = answer.head.author
         return (

@@ -1,4 +1,4 @@
-"""Find the stored insights that answer a question."""
+"""Find the stored insights that match a question."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Collection
 
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_insight_date
-from peer.knowledge.insights.relevance import Scope, match_insights
+from peer.knowledge.insights.relevance import RelevantInsight, Scope, TextMatches, match_insights
+from peer.knowledge.insights.search import MAX_MATCHES
 from peer.trust.governance.squads import list_memberships
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question
@@ -15,12 +16,19 @@ from soma_protocol.messages import Question
 MIN_ANSWER_CERTAINTY = 0.5
 
 
+def list_matching_insights(peer: LocalPeer, question: Question) -> list[FoundInsight]:
+    """Return the insights on the subject of the local peer's question, best first."""
+    matches = _match_question(peer, question, ())
+    best = matches.select_answer()
+    ranked = [best] if best else matches.select_background()
+    found = (_prepare_quotation(peer, question, insight, ()) for insight in ranked)
+    return [*filter(None, found)][:MAX_MATCHES]
+
+
 def find_answering_insight(
     peer: LocalPeer, question: Question, readers: Collection[str] = ()
 ) -> FoundInsight | None:
     """Return the insight that passes the relevance gate for a question, or its correction.
-
-    A question that names no repository may be answered by an insight of any repository.
 
     Args:
         peer: The peer whose knowledge and trust are used.
@@ -28,16 +36,25 @@ def find_answering_insight(
         readers: The full addresses of the other peers that will see the answer; none if the local
             peer asks. They are not sent their own insights, or those that they already know.
     """
+    best = _match_question(peer, question, readers).select_answer()
+    return _prepare_quotation(peer, question, best, readers) if best else None
+
+
+def _match_question(peer: LocalPeer, question: Question, readers: Collection[str]) -> TextMatches:
+    """Search for a question. One that names no repository may match an insight of any."""
     if question.squad not in (None, *list_memberships(peer, peer.address)):
-        return None
+        return TextMatches()
     squads = [set(list_memberships(peer, address)) for address in readers or [peer.address]]
     scope = Scope(
         question.repository, set.intersection(*squads), any_repository=question.repository is None
     )
-    matches = match_insights(peer, question.text, scope, readers=readers, topics=question.topics)
-    if (answer := matches.select_answer()) is None:
-        return None
-    insight = answer.correction or answer
+    return match_insights(peer, question.text, scope, readers=readers, topics=question.topics)
+
+
+def _prepare_quotation(
+    peer: LocalPeer, question: Question, match: RelevantInsight, readers: Collection[str]
+) -> FoundInsight | None:
+    insight = match.correction or match
     if insight.belief.opinion.certainty < MIN_ANSWER_CERTAINTY:
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:

@@ -3,38 +3,35 @@
 The steps that cost no turn come first:
 
 1. Wait for the bridge's search report, if there is a region above.
-2. Ask the expert and teammates, one at a time. The best match decides the order and their number.
+2. Ask the expert and the teammates, one at a time. The best match decides only their order.
 3. Give the asker one result: an agent's request continues, and a person gets mail.
 
-No step holds the result back for longer than `limits.linked_wait_ms`. A further result follows only
-for a *milestone* that the earlier ones lacked: the report, the expert's answer, or a close match.
-Other clusters can therefore cause at most three more turns for a question.
+No other cluster holds the result back for longer than `limits.linked_wait_ms` in each step. A
+further result follows only for a *milestone* that the earlier ones lacked: the report, or the
+expert's answer. Other clusters can therefore cause at most two more turns for a question.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import cached_property
 
 from peer.agents.turns.causes import deliver_findings
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.knowledge.questions.asking import store_findings
-from peer.knowledge.questions.findings import CLOSE_COVERAGE, QuestionMatches, find_referral
-from peer.knowledge.questions.history import MAX_ASSIGNMENTS, QuestionHistory, is_awaiting_research
+from peer.knowledge.questions.findings import QuestionMatches, find_referral
+from peer.knowledge.questions.history import QuestionHistory, is_awaiting_research
 from peer.knowledge.questions.linked import SEARCHED, find_search_report, list_upward_bridges
 from peer.knowledge.questions.routing import select_researcher
 from soma_protocol import limits
 from soma_protocol.messages import Answer, Body, Question, Research
 from soma_protocol.page import ALL
 
-MAX_TEAMMATES_AFTER_SEARCH = 2
 MAX_REFERRED_CHARS = 4_000  # A longer question may not fit into a message to another cluster.
 _FIRST = "first"
 _REPORT = "report"
 _ANSWER = "answer"
-_CLOSE_MATCH = "close"
 
 
 class LinkedFollowUp:
@@ -62,25 +59,19 @@ class LinkedFollowUp:
 
     def is_needed(self) -> bool:
         """Return False if links have nothing to add, so that the team's routing applies."""
-        if self._has_region or self._delivered or self._referral or self._matches.expert:
-            return True
-        # Between equals, the author of such a match quotes it to a person.
-        return is_agent_home(self._peer.home) and self._count_teammates() == 0
+        return bool(self._has_region or self._delivered or self._referral or self._matches.expert)
 
-    def advance(self, *, has_news: bool) -> None:
-        """Take the next step. `has_news` tells whether an insight has arrived."""
+    def advance(self) -> None:
+        """Take the next step."""
         asked_ms = self._peer.home.messages.get(self._question.id).stored_at
         if self._has_region and not self._report and self._wait_since(asked_ms):
             return
         reached = {_FIRST: True, _REPORT: bool(self._report), _ANSWER: self._has_answer}
         milestones = {name for name in reached if reached[name]}
         is_due = not milestones <= self._delivered
-        if (is_due or self._question.pending_assignment) and self._ask_agents():
-            return
-        if (is_due or has_news) and _CLOSE_MATCH not in self._delivered:
-            is_close = self._matches.is_best_linked and self._matches.coverage >= CLOSE_COVERAGE
-            milestones |= {_CLOSE_MATCH} if is_close or self._has_answer else set()
-        if not milestones <= self._delivered:
+        is_waiting = self._ask_agents(may_refer=is_due)
+        is_person = not is_agent_home(self._peer.home)  # Their mail ends no wait.
+        if is_due and (not is_waiting or (is_person and self._matches.linked)):
             self._deliver(milestones)
 
     def _wait_since(self, start_ms: int) -> bool:
@@ -89,8 +80,8 @@ class LinkedFollowUp:
         self.wait_ms = max(limits.linked_wait_ms - abs(self._peer.clock.wall_ms() - start_ms), 0)
         return self.wait_ms > 0
 
-    def _ask_agents(self) -> bool:
-        """Ask the next agent if none is at work, and return whether the result must wait."""
+    def _ask_agents(self, *, may_refer: bool) -> bool:
+        """Ask the next agent if none is at work, and return whether an answer may still come."""
         question = self._question
         if self._has_answer:
             if not question.is_declared_closed:
@@ -98,15 +89,12 @@ class LinkedFollowUp:
             return False
         if self._referral and not self._reply and self._wait_since(self._referral.stored_at):
             return True
-        is_researched = is_awaiting_research(self._peer, question)
-        if is_researched and self._wait_since(question.assignments[-1].stored_ms):
+        if is_awaiting_research(self._peer, question):
             return True
-        has_asked = (
-            (self._matches.is_best_linked and self._ask_expert())
-            or (not is_researched and self._ask_teammate())
-            or self._ask_expert()
-        )
-        return has_asked and self._wait_since(self._peer.clock.wall_ms())
+        teammate = select_researcher(self._peer, question.body, question)
+        if may_refer and (teammate is None or self._matches.is_best_linked) and self._ask_expert():
+            return self._wait_since(self._peer.clock.wall_ms())
+        return teammate is not None and self._send(ALL, Research(step="assign", peer=teammate))
 
     def _ask_expert(self) -> bool:
         expert = self._matches.expert
@@ -114,24 +102,6 @@ class LinkedFollowUp:
         if self._referral or expert is None or len(text) > MAX_REFERRED_CHARS:
             return False
         return self._send(expert, Question(text=text))
-
-    def _ask_teammate(self) -> bool:
-        limit = max(self._count_teammates(), len(self._question.body.preferred_peers))
-        if len(self._question.assignments) >= limit or self._next_teammate is None:
-            return False
-        return self._send(ALL, Research(step="assign", peer=self._next_teammate))
-
-    @cached_property
-    def _next_teammate(self) -> str | None:
-        return select_researcher(self._peer, self._question.body, self._question)
-
-    def _count_teammates(self) -> int:
-        """Return the number of teammates' turns that the question is worth."""
-        if self._matches.is_best_linked and self._matches.coverage > CLOSE_COVERAGE:
-            return 0
-        if not self._has_region:
-            return MAX_ASSIGNMENTS
-        return 1 if self._matches.is_best_linked else MAX_TEAMMATES_AFTER_SEARCH
 
     def _deliver(self, milestones: set[str]) -> None:
         """Record the milestones, and in the same commit give the asker any news."""
@@ -174,5 +144,3 @@ class LinkedFollowUp:
             yield f"An agent of another cluster was asked, and has {outcome}."
         if pending := self._question.pending_assignment:
             yield f"{self._peer.short_name(pending.researcher)} has not answered yet."
-        if not self._has_answer and self._next_teammate:
-            yield "Not every teammate was asked. If one may know, ask by name or only your team."

@@ -1,7 +1,7 @@
 """Follow up on open questions in every tick, as their asker and as a possible answerer.
 
-The asker looks for an answer whenever an insight has arrived, assigns a published question to the
-next peer when the last one has declined or stayed silent, and publishes when it is closed. An
+A person gets the new insights that match their question. The asker assigns a published question to
+the next peer when the last one has declined or stayed silent, and publishes when it is closed. An
 answerer gives the questions that are assigned to it to its agent, and reports the outcome.
 
 Every step is derived from stored items. A step that is interrupted, or that a rate limit
@@ -29,9 +29,7 @@ from peer.home.storage import state_keys, statistics
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.insights.visibility import is_external, list_reply_readers
 from peer.knowledge.questions import history, routing
-from peer.knowledge.questions.asking import (
-    store_own_answer,
-)
+from peer.knowledge.questions.asking import store_own_match
 from peer.knowledge.questions.findings import has_left_cluster
 from peer.knowledge.questions.history import QuestionHistory
 from peer.knowledge.questions.linked import is_from_below
@@ -175,14 +173,12 @@ class _FollowUp:
         if is_cancelled or question.find_closing_answer():
             self._close_question(question)
             return
-        if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
-            insight = self._find_new_insight(question, ())
-            if insight is not None and insight.item.id not in question.list_cited_ids():
-                self._store_own_answer(question, quote_insight(insight))
+        if self._has_news and not self._has_agent:  # An agent's next briefing has the matches.
+            self._store_new_match(question)
         if has_left_cluster(peer, question.node):
             linked = LinkedFollowUp(peer, question, partial(self._send, question))
             if linked.is_needed():
-                linked.advance(has_news=self._has_news)
+                linked.advance()
                 self._waits_ms += filter(None, [linked.wait_ms])
                 return
         if question.node.is_public and not history.is_awaiting_research(peer, question):
@@ -230,10 +226,13 @@ class _FollowUp:
             with home.transaction(durable=False):
                 home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
 
-    def _store_own_answer(self, question: QuestionHistory, answer: Answer) -> None:
-        with self._peer.home.transaction():
-            store_own_answer(self._peer, question.id, answer)
-        question.reload()
+    def _store_new_match(self, question: QuestionHistory) -> None:
+        cited_ids = question.list_cited_ids()
+        insight = self._find_new_insight(question, ()) if len(cited_ids) < MAX_QUOTATIONS else None
+        if insight is not None and insight.item.id not in cited_ids:
+            with self._peer.home.transaction():
+                store_own_match(self._peer, question.id, quote_insight(insight))
+            question.reload()
 
     def _may_answer(self, question: QuestionHistory) -> bool:
         """Return whether the loop rules allow an automatic reply (AUTO-2, AUTO-4)."""

@@ -9,7 +9,6 @@ import pytest
 from peer.agents.runner.control import cancel_turn
 from peer.agents.turns import outcomes
 from peer.agents.turns.store import Cause
-from peer.knowledge.questions import findings
 from peer.trust.governance.muting import set_muted
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Body, Completion, Note, Question
@@ -194,26 +193,22 @@ def test_only_the_questions_of_a_running_turn_are_awaited(office: Office) -> Non
 
 
 @pytest.mark.parametrize(
-    ("body", "depth", "is_searched", "has_left", "state"),
+    ("body", "depth", "state"),
     [
-        (ANSWER, 1, True, True, "awaited"),
-        (ANSWER, 1, True, False, "handled"),
-        (ANSWER, 1, False, True, "handled"),
-        (ANSWER, 0, True, True, "handled"),
-        (NOTE, 1, True, True, "handled"),
+        (Answer(text="14", insights=("a" * 26,)), 1, "awaited"),
+        (Answer(text="14", insights=("a" * 26,)), 0, "handled"),
+        (ANSWER, 1, "handled"),
+        (NOTE, 1, "handled"),
     ],
 )
-def test_quoted_insight_does_not_end_the_wait_while_a_region_searches(
-    office: Office, body: Body, depth: int, is_searched: bool, has_left: bool, state: str
+def test_only_a_match_does_not_end_the_wait(
+    office: Office, body: Body, depth: int, state: str
 ) -> None:
     _, question_id = office.await_answer("all")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(findings, "is_searched_above", lambda *_: is_searched)
-        patch.setattr(findings, "has_left_cluster", lambda *_: has_left)
-        reply_id = office.receive("ben", body, re=question_id, depth=depth)
-        office.change_cause(question_id, "silence", state="awaited")
-        with office.agent.home.transaction():
-            outcomes.settle_reordered_questions(office.agent)
+    reply_id = office.receive("ben", body, re=question_id, depth=depth)
+    office.change_cause(question_id, "silence", state="awaited")
+    with office.agent.home.transaction():
+        outcomes.settle_reordered_questions(office.agent)
     assert (office.get_state(reply_id), office.get_state(question_id, "silence")) == (
         "arrived",
         state,

@@ -249,6 +249,24 @@ def test_text_stays_withheld_after_its_author_has_lost_the_private_data(
     assert shop.has_leaked()
 
 
+def test_later_text_is_withheld_after_its_author_has_lost_the_private_data(shop: Shop) -> None:
+    """CAUSE-23, READER-6."""
+    shop.run("clerk", lambda turn: None)
+    shop.team.configure("clerk", **SANDBOXED)
+    shop.run("clerk", send_note)
+    assert not shop.has_leaked()
+    shop.decide()
+    assert shop.has_leaked()
+
+
+def test_outlet_with_the_only_private_data_needs_no_approval(shop: Shop) -> None:
+    """CAUSE-23, READER-6."""
+    shop.team.configure("clerk", **SANDBOXED)
+    shop.team.configure("scout", **SCOUT, connections=(SHOP,))
+    shop.run("clerk", send_note)
+    assert shop.has_leaked()
+
+
 def test_answer_that_has_arrived_before_the_data_grew_is_held_and_not_lost(shop: Shop) -> None:
     shop.team.configure("clerk", **SANDBOXED, max_turns=0)
     shop.run("scout", ask_clerk)

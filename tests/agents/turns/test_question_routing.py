@@ -114,15 +114,15 @@ class Team:
 
 
 @pytest.mark.costly
-def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:
+def test_match_in_the_own_home_is_returned_at_once_and_not_sent_again() -> None:
     """KNOW-10."""
     team = Team()
     team.network.send("abe", "all", INSIGHT)
     team.run(1)
     sent = ask_question(team.network.peers["ann"], QUESTION)
-    assert INSIGHT.text in (sent.answer or "")
+    assert [INSIGHT.text in match.text for match in sent.matches] == [True]
     team.run(2)
-    assert team.list_answers("ann", sent.ids[0]) == {sent.answer_id: sent.answer}
+    assert team.list_answers("ann", sent.ids[0]) == {}
 
 
 @pytest.mark.parametrize("audience", ["all", "abe"])
@@ -146,16 +146,17 @@ def test_insight_on_the_topic_or_of_another_repository_is_no_answer() -> None:
     team.network.send("abe", "all", Insight(text=INSIGHT.text, repository="example.org/pumps"))
     team.run(1)
     ann = team.network.peers["ann"]
-    other = ask_question(ann, QUESTION, topics=["valves"], repository="example.org/shop").ids[0]
-    same = team.ask("ann", repository="example.org/pumps")
+    other = ask_question(ann, QUESTION, topics=["valves"], repository="example.org/shop")
+    same = ask_question(ann, QUESTION, repository="example.org/pumps")
     team.run(2)
-    assert [len(team.list_texts("ann", question_id)) for question_id in (other, same)] == [0, 1]
+    assert (len(other.matches), len(same.matches)) == (0, 1)
+    assert team.list_texts("ann", other.ids[0]) == []
 
 
 @pytest.mark.costly
 @pytest.mark.parametrize("is_known", [False, True])
 @pytest.mark.parametrize("is_endorsed", [False, True])
-def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
+def test_match_stops_the_agent_only_once_the_asker_endorses_it_or_retracts(
     is_known: bool, is_endorsed: bool
 ) -> None:
     """ASKED-2: the insight is quoted by its author or by the asker's own home."""
@@ -166,7 +167,9 @@ def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
         team.network.tick("ann")
     question_id = team.ask("ann")
     team.run(1)
-    if is_endorsed:
+    if is_endorsed and is_known:
+        Peer.from_local(team.network.peers["ann"]).retract(question_id)
+    elif is_endorsed:
         team.judge("ann", question_id, Endorsement())
     team.stalled.clear()
     team.run()

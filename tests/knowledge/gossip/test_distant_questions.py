@@ -97,7 +97,7 @@ def test_distant_match_continues_the_asker_once_despite_a_poor_near_one() -> Non
     """ASKED-130."""
     trial = Trial(make_author(FACT), make_author(POOR, cluster="eu.top"))
     assert FACT in trial.check_prompt_continuation()
-    assert trial.other_turns == []
+    assert len(trial.other_turns) == 3
     assert not [message for message in trial.result.messages if message.is_automatic]
 
 
@@ -107,16 +107,16 @@ def test_quotation_of_a_teammate_does_not_end_the_search() -> None:
     assert FACT in trial.check_prompt_continuation()
 
 
-def test_match_that_the_cluster_already_has_continues_the_asker() -> None:
+def test_match_that_the_cluster_already_has_spares_no_teammate() -> None:
     trial = Trial(make_author(FACT), links=EQUALS)
     assert FACT in trial.check_prompt_continuation()
-    assert trial.other_turns == []
+    assert len(trial.other_turns) == 3
 
 
-def test_empty_search_continues_the_asker_after_two_teammates() -> None:
+def test_empty_search_continues_the_asker_after_all_teammates() -> None:
     trial = Trial()
     assert trial.check_prompt_continuation() == []
-    assert len(trial.other_turns) == 2
+    assert len(trial.other_turns) == 3
 
 
 @pytest.mark.parametrize("link", TREE[:2])
@@ -131,8 +131,8 @@ def test_late_report_without_matches_costs_no_turn() -> None:
     assert Trial(faults=[Fault(at="90m", until="4h", link=TREE[0])]).shown == [[]]
 
 
-def test_insight_that_is_shared_after_the_question_reaches_the_asker() -> None:
-    assert Trial(make_author(FACT), shared_at="140m").shown == [[], [FACT]]
+def test_insight_that_is_shared_after_the_question_starts_no_turn() -> None:
+    assert Trial(make_author(FACT), shared_at="140m").shown == [[]]
 
 
 def test_agent_without_read_linked_gets_no_linked_text() -> None:

@@ -237,7 +237,9 @@ def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> 
     network.send("core", "all", Question(text="does copper conduct heat?"))
     network.run_rounds(2)
     (answer,) = list_answer_texts(network, "core")
-    assert answer.startswith("copper conducts heat (librarian@lab.eu, certainty 0.")
+    assert answer.startswith(
+        "Possibly related: copper conducts heat (librarian@lab.eu, certainty 0."
+    )
     network.send("core", "all", Question(text="who feeds the cat?"))
     network.run_rounds(2)
     assert len(list_answer_texts(network, "core")) == 1, (

@@ -82,7 +82,7 @@ def test_age_counts_from_arrival_at_the_latest(
         assert not turn.peer.recall(since="2d", kinds=["insight"]).hits
         for text in (turn.prompt, "\n".join(recall(turn.peer, QUESTION))):
             assert re.search(rf"{insight_id[:8]}.*\b3 d\b", text)
-        assert str(turn.now.date() - timedelta(days=3)) in (turn.peer.ask(QUESTION).answer or "")
+        assert str(turn.now.date() - timedelta(days=3)) in turn.peer.ask(QUESTION).matches[0].text
 
     act(team, "ada", check)
 

@@ -176,7 +176,8 @@ def test_bystanders_load_only_the_new_question(
 
     def record_questions(peer: LocalPeer, *arguments: Any) -> list[history.QuestionHistory]:
         questions = list_questions(peer, *arguments)
-        loaded.update(entry.id for entry in questions if entry.asker != peer.address)
+        if peer is not sites.asker:  # The only teammate follows the questions that it is assigned.
+            loaded.update(entry.id for entry in questions if entry.asker != peer.address)
         return questions
 
     monkeypatch.setattr(history, "list_recent_questions", record_questions)
@@ -190,9 +191,9 @@ def test_bystanders_load_only_the_new_question(
     [
         ("Knows our cranes", "Tea is at four.", True),
         ("Keeps the accounts", "Tea is at four.", False),
-        ("Knows our cranes", "Kalomi cranes have rated loads of 40 t.", False),
+        ("Knows our cranes", "Kalomi cranes have rated loads of 40 t.", True),
     ],
-    ids=["matching role", "other role", "known fact"],
+    ids=["matching role", "other role", "similar insight"],
 )
 def test_agent_without_a_matching_insight_is_found_by_its_current_role(
     tmp_path: Path, role: str, text: str, is_asked: bool

@@ -23,6 +23,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, is_urgent
 from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import MAX_ITEMS, MAX_WAIT_S, ToolRunner, check_range
+from peer.interfaces.operations.knowledge.add import describe_matches
 from peer.interfaces.operations.send import send
 from peer.interfaces.sending import describe_delivery
 from peer.membership.stewards.verify import list_signed_halts
@@ -146,13 +147,10 @@ def send_message(
 
 
 def _ask_team(peer: Peer, text: str, topics: str) -> Iterator[str]:
-    """Publish a question for the likeliest experts, and show a known answer at once."""
+    """Publish a question for the likeliest experts, and show similar insights at once."""
     sent = peer.ask(text, topics=topics.split())
     yield from format_sent(sent)
-    if sent.answer is not None:
-        answers = [message for message in peer.inbox(offline=True) if message.re == sent.ids[0]]
-        yield from format_previews(answers)
-        peer.mark_read(answer for answer in answers if len(answer.text) <= PREVIEW_CHARS)
+    yield from describe_matches(sent)
 
 
 def read_message(peer: Peer, id: str, start: int = 0) -> Iterator[str]:

@@ -58,7 +58,8 @@ class ResultReader:
 
     def has_result(self, peer: Peer, prefix: str) -> bool:
         """Receive new mail, and return whether there is a result for an ID prefix."""
-        return bool(_select_answers(peer, _get_sent_message(peer, prefix), peer.inbox()))
+        answers = _select_answers(peer, _get_sent_message(peer, prefix), peer.inbox())
+        return not all(peer.home.messages.get(answer.id).is_match for answer in answers)
 
     def format_result(self, peer: Peer, prefix: str, start: int) -> Iterable[str]:
         """Return the lines of a result. A subclass may skip the first `start` characters."""

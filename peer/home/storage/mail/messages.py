@@ -13,6 +13,7 @@ from soma_protocol.records import NamedTuple, record
 
 MIN_ID_CHARS = 4
 # The state of a message that was sent within this home. It is stored once, as a received item.
+_CITATION = '"insights":["'  # In an answer's data. Inside a text, the quotes would be escaped.
 INTERNAL = "internal"
 
 
@@ -111,6 +112,11 @@ class StoredMessage:
     def recipient(self) -> str:
         """The invited person for whom it is meant, or else its audience."""
         return self.to_person or self.audience
+
+    @property
+    def is_match(self) -> bool:
+        """Whether it is an automatic answer that only quotes a similar insight (ASKED-130)."""
+        return bool(self.auto) and self.kind == "answer" and _CITATION.encode() in self.data
 
     @property
     def is_restricted(self) -> bool:
@@ -251,7 +257,8 @@ class MessageStore(Store):
             " (SELECT 1 FROM item AS reply WHERE reply.thread = item.thread"
             " AND reply.thread <> reply.id AND reply.row_id > item.row_id"
             " AND (reply.is_local = 1 OR reply.state = 'internal')"
-            " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
+            " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR (reply.kind = 'answer'"
+            f" AND NOT instr(reply.data, CAST('{_CITATION}' AS BLOB)))))"
             " AND NOT EXISTS (SELECT 1 FROM inbox_mark"
             " WHERE inbox_mark.item = item.id AND is_answered)"
             " AND NOT EXISTS (SELECT 1 FROM item AS notice WHERE notice.thread = item.thread"

@@ -136,6 +136,13 @@ def _format_shared(peer: LocalPeer, sent: Sent, text: str, topics: Sequence[str]
     yield from describe_earlier_insights(peer, sent, text, "--supersedes ID")
 
 
+def describe_matches(sent: Sent) -> Iterator[str]:
+    """Quote for a model the insights that resemble its question."""
+    if sent.matches:
+        yield "These insights resemble your question, but may not answer it:"
+        yield from (quote_untrusted(f"{row.id[:ID_CHARS]}: {row.text}") for row in sent.matches)
+
+
 def describe_earlier_insights(peer: LocalPeer, sent: Sent, text: str, option: str) -> Iterator[str]:
     """Name the insights that sharing has retracted, and those that an agent may want to replace.
 
@@ -181,8 +188,8 @@ def ask(
 ) -> Result[Sent]:
     """Ask all peers a question; answers arrive in your inbox.
 
-    An insight that answers it is shown at once, or sent when a peer shares it. The agent of the
-    peer most likely to know also researches it, unless you report first that an answer helped.
+    Insights that resemble it are shown at once, or sent when a peer shares one. They need not
+    answer it, so the agents research it in turn, until one knows or you retract the question.
 
     Args:
         topics: Topic.
@@ -191,8 +198,8 @@ def ask(
         attach: Attach a file.
 
     Returns:
-        The outcome. Its `preferred_peers` are asked first, and its `answer` is the answer that this
-        home already has, if any.
+        The outcome. Its `preferred_peers` are asked first, and its `matches` are the similar
+        insights that this home already has.
     """
     repository = resolve_repository(peer, None, everywhere=False)
     sent = ask_question(
@@ -208,19 +215,11 @@ def ask(
     nodes = () if sent.audience else peer.home.nodes.get_many(sent.ids).values()
     if any(has_left_cluster(peer, node) for node in nodes):
         notes.append("linked clusters can read it too; --topic local keeps a question in yours")
-    if sent.answer is not None:
-        notes += ["this peer already has a possible answer:", *format_quoted_text(sent.answer)]
-    if sent.answer_id is not None:
-        notes.append(f"if it is right: `peer knowledge rate {sent.answer_id[:ID_CHARS]} helped`")
+    for match in sent.matches:
+        notes += [f"match {match.id[:ID_CHARS]}:", *format_quoted_text(match.text)]
     asked = f"asked first: {sanitize_line(', '.join(sent.preferred_peers))}; "
     notes.append(f"{asked * bool(sent.preferred_peers)}answers will appear in `peer inbox`")
-    return report_sent(
-        sent,
-        notes,
-        preferred_peers=sent.preferred_peers,
-        answer=sent.answer,
-        answer_id=sent.answer_id,
-    )
+    return report_sent(sent, notes, preferred_peers=sent.preferred_peers, matches=sent.matches)
 
 
 @operation(
