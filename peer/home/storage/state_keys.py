@@ -59,6 +59,7 @@ EARLIER_EPOCHS = TextKey("earlier_epochs")  # Separated by spaces, oldest first.
 PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in the file.
 LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail it brought.
 LAST_RESTRICTED_ROW_ID = IntKey("last_restricted_row_id")  # Of the local peer's items.
+COPY_STAMP = TextKey("copy_stamp")  # A hash of the facts by which a tick last queued copies.
 COPY_POSITION = KeyFamily(TextKey, "copy_position")  # By reader: a stamp and a row id.
 LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restriction: an item's time.
 

@@ -34,6 +34,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.mail.inbox import InboxStore
 from peer.home.tick_report import TickReport
+from peer.service.tick.copy_schedule import summarize_copy_inputs
 from peer.service.tick.jobs import Job, Postponer, Tick
 from peer.service.tick.question_schedule import is_follow_up_due, update_assignments
 from peer.service.tick.receiving import receive_items
@@ -357,9 +358,14 @@ def _gossip(tick: Tick) -> None:
 
 
 def _queue_copies(tick: Tick) -> None:
-    from peer.bus.mail.restricted import queue_copies
+    """Copy the restricted items to their readers if the items or the readers may have changed."""
+    peer, state = tick.peer, tick.peer.home.state
+    if (stamp := summarize_copy_inputs(peer)) != state.get(state_keys.COPY_STAMP):
+        from peer.bus.mail.restricted import queue_copies
 
-    queue_copies(tick.peer, may_wait=True)
+        queue_copies(peer, may_wait=True)
+        with peer.home.transaction(durable=False):
+            state.put(state_keys.COPY_STAMP, stamp)
 
 
 def _share_inbox(tick: Tick) -> None:

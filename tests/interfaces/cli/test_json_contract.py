@@ -177,12 +177,16 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     ) as waiting:
         assert waiting.stdout is not None
         item = waiting.stdout.readline().strip()
-        peer("tick", "--as", "librarian")
+        peer("tick", "--as", "librarian")  # Its match does not end the wait.
+        peer("message", "reply", "--as", "librarian", item, "silver")
         _, stderr = waiting.communicate(timeout=60)
     assert waiting.returncode == 0, stderr
     assert re.search(r"answered.*librarian", stderr)
-    (answer,) = peer("inbox", "--all", "--as", "core", "--json").json
-    assert (answer["re"], answer["auto"], answer["read"]) == (item, True, True)
+    replies = peer("inbox", "--all", "--as", "core", "--json").json
+    assert {(row["re"], row["auto"], row["read"]) for row in replies} == {
+        (item, True, True),
+        (item, False, True),
+    }
 
 
 @pytest.mark.costly

@@ -88,3 +88,9 @@ class RestrictedStore(Store):
             " AND kind = 'copies' AND audience = ?",
             reader,
         )
+
+    def count_expired(self) -> int:
+        """Count the wrappers that their readers did not fetch in time."""
+        return self._db.read_int(
+            "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired' AND kind = 'copies'"
+        )
