@@ -14,7 +14,6 @@ import pytest
 from peer import Call, CallError, CallPendingError, Peer, Turn, TurnMessage
 from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.clients import send_approved_calls
-from peer.agents.connections.store import CallStore
 from peer.agents.connections.transport import NoReplyError, Reply
 from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import add_event, get_routine
@@ -24,6 +23,7 @@ from peer.agents.turns.limits import resume_agent
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Note, Question
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.agents.office import Office, configure_agent
 from tests.support.agents.till import MAILBOX, SHOP
 from tests.support.turns import AcceptingService
@@ -112,7 +112,7 @@ class Shop(AcceptingService):
         """Try to see and to end the other requests in an outsider's turn."""
         seen: list[object] = [turn.prompt, turn.list_requests(include_finished=True)]
         seen.append(turn.search("Refund order"))
-        calls = self.office.agent.home[CallStore].list_open()
+        calls = homes.list_open_calls(self.office.agent)
         others = [each.message_ids[0] for each in self.orders if each is not self.orders[number]]
         endings = [partial(turn.cancel_request, request_id) for request_id in others]
         endings += [
@@ -140,9 +140,7 @@ class Shop(AcceptingService):
 
     def send(self, call: Call, idempotency_key: str) -> Reply:
         [stored] = [
-            each
-            for each in self.office.agent.home[CallStore].list_open()
-            if each.state == "sending"
+            each for each in homes.list_open_calls(self.office.agent) if each.state == "sending"
         ]
         number = get_order(call)
         if not stored.decided_by and number in self.unread.values():
@@ -191,7 +189,7 @@ class Shop(AcceptingService):
 
     def decide(self) -> None:
         """Approve each waiting call, unless the service has made its refund."""
-        for call in self.office.agent.home[CallStore].list_open():
+        for call in homes.list_open_calls(self.office.agent):
             if call.state in ("held", "unknown"):
                 is_made = get_order(call.call) in self.refunds
                 decide_call(self.office.agent, call, approve=not is_made)
