@@ -16,21 +16,18 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.integration
-def test_shared_insight_automatically_answers_matching_question(peer: PeerCli) -> None:
+def test_question_returns_a_shared_insight_as_a_match(peer: PeerCli) -> None:
     peer(
         *("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--topic", "physics", "--confidence", "0.9"),
     )
     peer.tick_all()
-    asked = peer(
-        "knowledge", "ask", "--as", "core", "does copper conduct?", "--topic", "metal"
-    ).stdout.strip()
+    question = ("knowledge", "ask", "--as", "core", "does copper conduct?", "--topic", "metal")
+    assert "Possibly related: copper conducts" in peer(*question).stderr
+    [match] = peer(*question, "--json").json["matches"]
+    assert "copper conducts" in peer("knowledge", "show", "--as", "core", match["id"]).stdout
     peer.tick_all(2)
-    answers = peer("inbox", "--as", "core", "--json").json
-    assert {row["kind"] for row in answers} == {"answer"}
-    assert all(row["re"] == asked and row["auto"] for row in answers)
-    assert "copper conducts" in answers[0]["text"], "the answer quotes the insight"
-    assert "automatic" in peer("inbox", "--as", "core").stdout
+    assert peer("inbox", "--as", "core", "--json").json == []
 
 
 @pytest.mark.integration
