@@ -750,6 +750,7 @@ def test_owner_can_end_an_approval_that_a_refusal_has_left_unused(
     if is_revoked:
         decide(owner, unused, approve=False)
     shop.is_down = False
-    shop.team.api().send("clerk", "Try again.", kind="question")
+    [answer] = [each for each in shop.team.api().inbox() if "The shop is down." in each.text]
+    shop.team.api().reply(answer.id, "Try again.")
     shop.team.run(3)
     assert (len(shop.calls), len(list_approvals(owner))) == ((0, 1) if is_revoked else (1, 0))

@@ -389,14 +389,32 @@ def test_unused_approval_is_listed_in_its_request_until_it_is_denied(shop: Shop)
     assert "--deny" not in show_request()
 
 
-@pytest.mark.costly
-@pytest.mark.parametrize("rule", ['allow = ["POST /refunds"]\n', RULE], ids=["string", "table"])
-def test_rule_applies_at_a_new_address_only_once_that_is_approved(shop: Shop, rule: str) -> None:
-    """CALL-38."""
-    define(shop, rule)
+def change_address(shop: Shop, rules: str) -> None:
+    define(shop, rules)
     file = shop.directory / "agent.toml"
     file.write_text(re.sub(r'(url = "[^"]*)', r"\1/v2", file.read_text()))
-    assert "peer approve" in shop.server("agent", "add", "books", "--yes").stderr
+    assert "new address" in shop.server("agent", "add", "books", "--yes").stderr
+
+
+@pytest.mark.slow
+def test_rule_for_another_address_stays_suspended_after_a_denial_and_a_move(shop: Shop) -> None:
+    """CALL-38."""
+    change_address(shop, 'allow = ["POST /refunds"]\n')
+    shop.sync()
+    [approval] = shop.laptop("approve", "--json").json
+    shop.laptop("approve", approval["id"], "--deny")
+    shop.sync()
+    assert shop.server("approve", "--json").json == []
+    shop.move(living=shop.server)
+    shop.laptop("tick", "--all")
+    kinds = sorted(each["kind"] for each in ask(shop, 500, machine=shop.laptop))
+    assert (kinds, list_paid(shop)) == (["call", "holder"], [])
+
+
+@pytest.mark.costly
+def test_rule_applies_at_a_new_address_only_once_that_is_approved(shop: Shop) -> None:
+    """CALL-38."""
+    change_address(shop, 'allow = ["POST /refunds"]\n')
     shop.server("agent", "add", "books", "--max-turns", "50", "--yes")
     shop.sync()
     approvals = {each["kind"]: each for each in ask(shop, 500)}

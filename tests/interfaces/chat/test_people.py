@@ -217,7 +217,7 @@ def test_new_holder_of_a_name_does_not_answer_the_question_to_the_former(open_of
     assert count_texts(office.owner, "Hello.") == 0
 
 
-@on_either_machine
+@pytest.mark.parametrize("is_remote", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_new_person_with_an_old_name_has_no_right_until_the_owner_approves(
     open_office, is_remote: bool
 ) -> None:
@@ -244,6 +244,7 @@ def test_new_person_with_an_old_name_has_no_right_until_the_owner_approves(
     assert office.bodies == [{"amount": 500}]
 
 
+@pytest.mark.slow
 def test_person_who_is_invited_again_with_the_same_account_keeps_the_rights(open_office) -> None:
     """PEOPLE-10."""
     office = open_office()
@@ -322,7 +323,7 @@ def test_member_with_a_machine_asks_and_approves_only_where_it_is_named(open_off
         assert len(list_pending(office.shop.host)) == 1
 
 
-@pytest.mark.parametrize("was_member", [False, True])
+@pytest.mark.parametrize("was_member", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_new_member_with_an_old_name_has_no_right_until_the_owner_approves(
     open_office, was_member: bool
 ) -> None:

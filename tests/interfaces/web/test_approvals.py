@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.connections.store import CallStore
+from tests.support import homes
 from tests.support.browser import NEEDS_BROWSER, open_dashboard
 from tests.support.held_calls import create_shop, hold_call
 from tests.support.polling import wait_until
@@ -59,9 +59,7 @@ def test_rule_needs_an_answer_for_each_field_and_is_stated_before_it_is_saved(
     assert "`amount` is a number up to 10 " in rule["text"]
     assert rule["text"] in html.unescape(page)
     with laptop.open("clerk") as agent:
-        assert [json.loads(call.data)["amount"] for call in agent.home[CallStore].list_open()] == [
-            4
-        ]
+        assert [json.loads(call.data)["amount"] for call in homes.list_calls(agent)] == [4]
 
 
 @pytest.mark.integration
