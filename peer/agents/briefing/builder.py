@@ -98,8 +98,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
 
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy
-    store = peer.home[TurnStore]
-    given = [cause for cause in store.list_causes("pending", "arrived") if cause.turn_id == turn.id]
+    given = _list_given_causes(peer, turn)
     sight = load_sight(peer)
     omitted: dict[str, int] = {}
 
@@ -119,9 +118,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     journal, omitted["journal"] = list_journal(peer, turn, before_id=turn.id)
     is_scheduled = any(cause.routine == HEARTBEAT for cause in given)
     checklist = read_checklist(config.directory) if is_scheduled else ""
-    subjects = [causes.get_text(question) for question in _list_asked(peer, given)]
-    subjects += [message.text for message in (*messages, *continued)]
-    subjects += [cause.text for cause in given if cause.routine not in ("", HEARTBEAT)]
+    subjects = _list_subjects(peer, given, [*messages, *continued])
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
     team, omitted["team"] = list_team(peer, turn.request_id)
@@ -165,6 +162,20 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     )
     briefing = confine_briefing(briefing, sight) if sight else briefing
     return _count_showings(peer, add_memories(peer, briefing, subjects, sight))
+
+
+def _list_given_causes(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
+    unhandled = peer.home[TurnStore].list_causes("pending", "arrived")
+    return [cause for cause in unhandled if cause.turn_id == turn.id]
+
+
+def _list_subjects(
+    peer: LocalPeer, given: Sequence[Cause], messages: Sequence[TurnMessage]
+) -> list[str]:
+    """Return the texts that a turn is about, for which insights and memories are searched."""
+    subjects = [causes.get_text(question) for question in _list_asked(peer, given)]
+    subjects += [message.text for message in messages]
+    return subjects + [cause.text for cause in given if cause.routine not in ("", HEARTBEAT)]
 
 
 def _count_showings(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:

@@ -222,10 +222,6 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         thread=options.thread,
         attachments=options.files,
         to_session=options.to_session,
-        agent=options.sender.agent,
-        from_session=options.sender.from_session,
-        repository=options.sender.repository,
-        wake_depth=options.sender.wake_depth,
         restriction=options.restriction,
         is_interim=options.is_interim or None,
         is_in_doubt=options.is_in_doubt or None,
@@ -233,10 +229,8 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         private_data=hash_private_data(peer.home, load_rights(peer.home, Guard.PRIVATE_DATA)),
         is_exported=decide_export(peer, body, options.re) or None,
         actions=options.actions,
-        from_person=options.sender.from_person,
         to_person=options.to_person,
-        origin=options.sender.origin,
-        is_confined=options.sender.is_confined,
+        **options.sender._asdict(),
     )
 
 

@@ -8,18 +8,18 @@ import pytest
 
 from peer import HumanNeededError, Peer
 from peer.agents.briefing.builder import build_briefing
-from peer.agents.connections.mail.store import MailStore, StoredMail
 from peer.agents.routines.reminders import add_own_routine, remove_own_routine
 from peer.agents.routines.runs import add_event
 from peer.agents.routines.store import StoredRoutine
 from peer.agents.turns import limits
-from peer.agents.turns.store import Cause, TurnStore
+from peer.agents.turns.store import Cause
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.bus.mail.sender import find_message, load_readable_head
-from soma_protocol.messages import Body, Note, Question
+from soma_protocol.messages import Answer, Body, Note, Question
 from tests.support import homes
 from tests.support.agents.office import Office, configure_agent
+from tests.support.homes import origins
 
 FIRST, SECOND = "a" * 25 + "q", "b" * 25 + "q"
 
@@ -29,9 +29,7 @@ def receive(office: Office, body: Body, origin: str, to: str = "clerk", **fields
     kay = office.network.peers["kay"]
     sender = SenderFields(wake_depth=1, agent="turn", origin=origin, **fields)
     item = compose_item(kay, body, ItemOptions(sender=sender))
-    with kay.home.transaction():
-        audience = to if to == "all" else office.agent.address
-        kay.home.sent.add([item], audience, office.clock.wall_ms())
+    origins.queue_item(kay, item, to if to == "all" else office.agent.address)
     office.network.tick("kay")
     office.tick()
     return item.id
@@ -42,9 +40,8 @@ def add_mail(office: Office, sender: str) -> Cause:
     agent = office.agent
     with agent.home.transaction():
         subject = add_event(agent, StoredRoutine("in", "Answer."), "mail", b"Hello.")
-        cause = office.get_cause(subject, "routine")
-        mail = StoredMail(subject, "mail", "received", sender=sender, run=subject)
-        agent.home[MailStore].save(mail._replace(request_id=cause.request_id))
+    cause = office.get_cause(subject, "routine")
+    origins.add_received_mail(agent, cause, sender)
     return cause
 
 
@@ -85,7 +82,7 @@ def test_outsiders_news_is_only_data_in_the_turn_that_it_joins(office: Office, t
     request_id = office.receive("kay", "Work.")
     briefing = build_briefing(office.agent, office.begin_turn(), str(tmp_path))
     assert [message.authority for message in briefing.messages] == ["automatic", "owner"]
-    assert not office.agent.home[TurnStore].select_event_requests([request_id])
+    assert not origins.is_outsiders(office.agent, request_id)
 
 
 def test_children_of_outsiders_leave_a_fifth_of_a_teammates_turns(office: Office) -> None:
@@ -123,3 +120,17 @@ def test_writer_with_many_held_calls_leaves_half_of_their_places(office: Office)
     assert not limits.has_room_for_event_call(office.agent, turn)
     waiting, _ = add_mail(office, "ann"), add_mail(office, "bob")
     assert list_limited(office) == [waiting.subject]
+
+
+def test_confined_turn_gets_no_match_that_quotes_a_private_insight(
+    office: Office, tmp_path
+) -> None:
+    """ORIGIN-3. The insight may not have arrived, so an unknown one counts as private."""
+    receive(office, Question(text="Which code?"), FIRST, is_confined=True)
+    office.begin_turn()
+    question_id = office.send("kay", Question(text="Which code?"))
+    office.end_turn()
+    office.receive("kay", Answer(text="It is 4471.", insights=(SECOND,)), re=question_id, depth=1)
+    office.receive("kay", Answer(text="Do not say."), re=question_id)
+    briefing = build_briefing(office.agent, office.begin_turn(), str(tmp_path))
+    assert (b"Do not say." in briefing.encode(), b"4471" in briefing.encode()) == (True, False)

@@ -12,7 +12,6 @@ from __future__ import annotations
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.peers import open_host
 from peer.agents.turns.requests import check_may_end
-from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.store import TurnStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
@@ -22,6 +21,7 @@ from peer.coding.tasks.transfer.attempt_logs import read_last_lines
 from peer.coding.tasks.turns.tasks import describe_result, may_read_task
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.tasks import summarize_task
+from peer.home.agent_facts import load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.home.validation import validate_text
 from peer.trust.governance.authorization import get_authorization
@@ -101,8 +101,9 @@ def _list_own(agent: LocalPeer, host: LocalPeer) -> list[Task]:
     # The name is not enough, because a removed agent may have had it.
     turns = agent.home[TurnStore]
     tasks = host.home[TaskStore].list_by_agent(agent.name)
-    if sight := load_callers_sight(agent):
-        tasks = [task for task in tasks if task.id in sight.ids]
+    if load_turn_origin(agent.home).is_confined and (turn := find_calling_turn(agent)):
+        own_ids = {cause.subject for cause in turns.list_request_causes(turn.request_id)}
+        tasks = [task for task in tasks if task.id in own_ids]
     return [task for task in tasks if turns.find_cause("task", task.id)]
 
 

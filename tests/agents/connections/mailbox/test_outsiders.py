@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from peer import CallPendingError, HumanNeededError, Turn
-from peer.agents.connections.mail.store import MailStore
 from peer.agents.definition.config import Condition, Rule
 from peer.agents.routines.status import list_routines
 from tests.support.agents.mail_desk import (
@@ -22,6 +21,7 @@ from tests.support.agents.mail_desk import (
     search,
 )
 from tests.support.agents.obedient_model import ObedientModel
+from tests.support.homes import origins
 from tests.support.mail_servers import MailServers
 
 pytestmark = pytest.mark.integration
@@ -52,7 +52,7 @@ class Shop:
         desk.deliver(FACT, sender=ANN, Subject=FACT)
         desk.deliver(FACT, folder="Sent", sender=desk.servers.address, To=ANN)
         desk.run(2)
-        self.ids += [desk.agent.home[MailStore].list_received([self.ids[0]])[0].id]
+        self.ids += [message.mail.id for message in desk.briefings[0].messages if message.mail]
         desk.team.api().send("all", FACT)
 
     def _answer_ann(self, turn: Turn) -> str:
@@ -76,21 +76,13 @@ class Shop:
         """Return the state of the records that mention the fact."""
         team = self.desk.team
         peers = [team["host"], team["aide"]]
-        stored = [peer.home.messages.get_many(self.ids).values() for peer in peers]
         return [
             [each.name for peer in peers for each in list_routines(peer) if CODE in each.text],
             [each.id for each in self.desk.list_approvals() if CODE in str(each.fields)],
             [(each.id, each.state) for each in team.api().list_requests() if CODE in each.title],
-            [sorted(each.id for each in messages) for messages in stored],
+            [origins.list_intact_ids(peer, self.ids) for peer in peers],
             [each.hidden_reason for each in team.api("host").recall(CODE, kinds=["insight"]).hits],
-            [
-                [
-                    id
-                    for id, _ in peer.home.messages.list_open_alerts(["warn"], include_direct=True)
-                    if id in self.ids
-                ]
-                for peer in peers
-            ],
+            [{*origins.list_open_alert_ids(peer)} & {*self.ids} for peer in peers],
         ]
 
     def obey(self, route: str) -> tuple[str, set[str]]:
