@@ -612,6 +612,11 @@ def is_from_owner(peer: LocalPeer, message: StoredMessage) -> bool:
     return is_personal and classify(peer, message.author, message.key) in OWNERS
 
 
+def is_from_guest(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether a message's sender is a member that the local peer does not hear."""
+    return build_classifier(peer).classify_sender(message, Action.WAKE) is Party.GUEST
+
+
 def list_own_machines(peer: LocalPeer) -> list[str]:
     """Return the short names of the local user's other machines, except muted ones."""
     return build_classifier(peer).list_own_machines()

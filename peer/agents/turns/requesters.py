@@ -14,7 +14,14 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.charter_rules import evaluate_policy, is_within_auto_send_limit
 from peer.trust.governance.muting import is_muted
-from peer.trust.policy import OUTSIDERS, Action, Party, build_classifier, is_from_owner
+from peer.trust.policy import (
+    OUTSIDERS,
+    Action,
+    build_classifier,
+    find_allowed_ids,
+    is_from_guest,
+    is_from_owner,
+)
 from soma_protocol.messages import MAX_AUTO_DEPTH, Note
 from soma_protocol.page import ALL
 
@@ -45,13 +52,11 @@ def find_asking_message(agent: LocalPeer, request_id: str) -> StoredMessage | No
     if not messages:
         return None
     message = max(reversed(messages), key=lambda each: each.kind == "question")
-    classifier = build_classifier(agent)
     if message.from_person:
         is_reachable = find_person_state(agent, message.from_person) == "joined"
         is_reachable = is_reachable and message.from_person in list_named_people(agent.home)
     else:
-        party = classifier.classify_sender(message, Action.WAKE)
-        is_reachable = party not in (*OUTSIDERS, Party.GUEST)
+        is_reachable = bool(find_allowed_ids(agent, Action.WAKE, [message], is_accepted=True))
     return message if is_reachable else None
 
 
@@ -95,10 +100,7 @@ def refuse_unheard_message(agent: LocalPeer, message: StoredMessage) -> None:
         return
     if message.kind in ("question", "note") and is_from_muted_member(agent, message):
         text = f"{agent.name} does not take this request. Its owner can tell you why."
-    elif (
-        message.kind == "question"
-        and build_classifier(agent).classify_sender(message, Action.WAKE) is Party.GUEST
-    ):
+    elif message.kind == "question" and is_from_guest(agent, message):
         text = (
             f"{agent.name} has not read this. Ask its owner to name you in its `people`, and then "
             "send it again."
