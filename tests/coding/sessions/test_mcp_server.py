@@ -60,7 +60,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             )
             asked = await core("send_message", to="all", text="What melts?", topics="metal")
             assert "published" in asked
-            assert "  | Copper conducts" in await core(
+            assert "Possibly related: Copper conducts" in await core(
                 "send_message", to="all", text="Does copper conduct?"
             )
             hits = await core("recall", query="which metal conducts")
