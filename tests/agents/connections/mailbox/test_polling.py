@@ -229,21 +229,21 @@ def test_failing_mailbox_is_reported_once_and_loses_nothing(desk: MailDesk, faul
 
 
 def test_flood_leaves_turns_for_the_owner_and_for_other_senders(desk: MailDesk) -> None:
-    """MAIL-9, ROUTINE-8."""
+    """MAIL-9, ORIGIN-4."""
     desk.define(max_turns=10)
-    for number in range(12):
+    for number in range(7):
         desk.deliver(f"Spam {number}", sender=OTHER)
     desk.run(2)
     desk.deliver("Is May free?")
-    desk.run(10)
-    assert (len(desk.senders), desk.senders.index(GUEST) < 5) == (8, True)
+    desk.run(4)
+    assert (desk.senders.count(OTHER), desk.senders.count(GUEST)) == (3, 1)
     assert len(desk.team.read_inbox()) == 1
     assert list_routines(desk.agent)[0].problem
     desk.ask("Are you there?")
     assert desk.briefings[-1].messages[0].authority == "owner"
     desk.run(1, DAY_MS)
     desk.run(6)
-    assert len(desk.senders) == 13
+    assert len(desk.senders) == 8
 
 
 def test_flood_leaves_a_fifth_of_the_budget_for_the_owner(desk: MailDesk) -> None:
