@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 from collections import Counter
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -92,8 +93,9 @@ class Shop(AcceptingService):
     def ask(self) -> None:
         """Ask for a refund with a question, or with two notes that each name the order."""
         requester, text = self.random.choice([*MACHINES]), f"Refund order {len(self.orders)}."
-        bodies = self.random.choice(
-            [[Question(text=text)], [Note(text=text), Note(text=f"{text}!")]]
+        batch = [Note(text=text), Note(text=f"{text}!")]
+        bodies: Sequence[Note | Question] = (
+            batch if self.random.random() < 0.5 else [Question(text=text)]
         )
         self.orders.append(Order(requester, [self.write(requester, body) for body in bodies]))
 
@@ -114,7 +116,9 @@ class Shop(AcceptingService):
         seen.append(turn.search("Refund order"))
         calls = homes.list_open_calls(self.office.agent)
         others = [each.message_ids[0] for each in self.orders if each is not self.orders[number]]
-        endings = [partial(turn.cancel_request, request_id) for request_id in others]
+        endings: list[Callable[[], object]] = [
+            partial(turn.cancel_request, request_id) for request_id in others
+        ]
         endings += [
             partial(turn.withdraw_call, call.id) for call in calls if get_order(call.call) != number
         ]

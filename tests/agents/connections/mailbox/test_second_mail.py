@@ -62,6 +62,11 @@ def test_waiting_mails_of_a_thread_share_a_turn_and_keep_their_files(desk: MailD
 
 def test_owners_chat_line_holds_a_queued_mail_before_its_turn(desk: MailDesk, monkeypatch) -> None:
     """CALL-36."""
+
+    def withdraw(turn: Turn) -> None:
+        for call in turn.briefing.held_calls:
+            turn.withdraw_call(call.id)
+
     desk.define("reply")
     desk.act = reply
     desk.deliver("Book May for me.")
@@ -70,9 +75,7 @@ def test_owners_chat_line_holds_a_queued_mail_before_its_turn(desk: MailDesk, mo
             transport, "submit_mail", lambda _, *rest: submit_mail("smtp://127.0.0.1:1", *rest)
         )
         desk.run()
-    desk.act = lambda turn: (
-        [turn.withdraw_call(each.id) for each in turn.briefing.held_calls] and ""
-    )
+    desk.act = withdraw
     send_items(desk.team[OWNER], ["host"], [Question(text="May is taken.", is_chat=True)])
     desk.run(3, HOUR_MS)
     assert [call.state for call in homes.list_calls(desk.agent)] == ["withdrawn"]
