@@ -19,6 +19,7 @@ from tests.support import homes
 from tests.support.agents.office import Office
 from tests.support.agents.till import HELD, Till
 from tests.support.colleagues import open_office
+from tests.support.web_client import WebClient
 
 __all__ = ["open_office"]
 
@@ -115,3 +116,5 @@ def test_only_the_same_call_replaces_a_refused_one(open_office, repeat: str) -> 
     expected = int(repeat == "other")
     assert [len(list_failures(peer)) for peer in (shop.host, shop.kay)] == [expected] * 2
     assert sum("[action] refused" in each.text for each in office.owner.messages) == 1
+    for screen in (shop.laptop("status").stdout, WebClient(shop.laptop).log_in().get("/")):
+        assert ("a call of clerk was refused" in screen) == (repeat == "other")
