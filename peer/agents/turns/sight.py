@@ -11,9 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.agents.connections.mail.store import MailStore
 from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
-from peer.agents.journal.store import ITEM, JournalStore
 from peer.agents.turns.causes import find_cause_message, is_context
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import load_readable_head
@@ -62,7 +60,7 @@ def confine_request(agent: LocalPeer, request_id: str) -> bool:
     if request is None or not request.origin or request.is_confined:
         return bool(request and request.is_confined)
     # No rule covers a reply to the mail of another request.
-    tools = SENDING_TOOLS if agent.home[MailStore].list_of_request(request_id) else ("send",)
+    tools = SENDING_TOOLS if agent.home[TurnStore].has_mail(request_id) else ("send",)
     connections = load_agent_config(agent.home).connections
     is_confined = any(connection.may_send_unasked(tools) for connection in connections)
     if is_confined:
@@ -80,9 +78,7 @@ def load_sight(agent: LocalPeer) -> Sight | None:
     causes = store.list_request_causes(turn.request_id)
     ids = {turn.request_id, *(cause.subject for cause in causes if not _has_joined(agent, cause))}
     for journal_id in {each.journal_id for each in turns}:
-        for entry in agent.home[JournalStore].list_entries(journal_id):
-            result = entry.result or ""
-            ids.update(result.split() if entry.kind in (ITEM, "notice") else ())
+        ids.update(store.list_sent_ids(journal_id))
     return Sight(turn.request_id, frozenset(each.id for each in turns), frozenset(ids))
 
 

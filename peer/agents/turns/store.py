@@ -251,6 +251,30 @@ class TurnStore(Store):
         sql = "SELECT id FROM request WHERE origin = ? AND origin <> '' ORDER BY +added_at, +id"
         return next((str(row[0]) for row in self._db.read(f"{sql} LIMIT 1", origin)), "")
 
+    def has_mail(self, request_id: str) -> bool:
+        """Return whether a request has received or sent an e-mail."""
+        sql = "SELECT 1 FROM email WHERE request_id = ? AND request_id <> '' AND +state <> 'draft'"
+        return self._db.read_one(sql, request_id) is not None
+
+    def list_writers(self, ids: Iterable[str], forms: Sequence[str]) -> list[tuple[str, str, str]]:
+        """Return the request, the run and the writer of each e-mail that some requests have got.
+
+        The writer is the sender, or the `Reply-To` of one of the `forms`.
+        """
+        rows = self._db.read_batched(
+            "SELECT request_id, run, sender, reply_to FROM email WHERE request_id IN (:batch)"
+            " AND request_id <> '' AND +state = 'received' ORDER BY +stored_at",
+            ids,
+        )
+        return [(row[0], row[1], row[3] if row[2] in forms else row[2]) for row in rows]
+
+    def list_sent_ids(self, journal_id: int) -> list[str]:
+        """Return the ids of the items that a journal's turns have sent."""
+        sql = (
+            "SELECT result FROM journal_entry WHERE journal_id = ? AND +kind IN ('item', 'notice')"
+        )
+        return [id for (result,) in self._db.read(sql, journal_id) for id in (result or "").split()]
+
     def find_trigger(self, subject: str) -> str:
         """Return the trigger of the routine's run with a subject, or ""."""
         row = self._db.read_one('SELECT "trigger" FROM routine_run WHERE subject = ?', subject)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from peer.agents.connections.mail.store import MailStore, StoredMail
 from peer.agents.definition.config import load_agent_config
+from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 
 _WRITER_PARTS = 10  # A writer is entitled to one of this many parts of a share.
@@ -40,10 +40,10 @@ class Writers:
     def __init__(self, agent: LocalPeer, request_ids: Collection[str]) -> None:
         """Load the mails of some requests."""
         connections = load_agent_config(agent.home).connections
-        self._forms = [address for connection in connections for address in connection.forms]
-        self._mails: dict[str, list[StoredMail]] = {}
-        for mail in agent.home[MailStore].list_received(request_ids):
-            self._mails.setdefault(mail.request_id, []).append(mail)
+        forms = [address for connection in connections for address in connection.forms]
+        self._mails: dict[str, list[tuple[str, str]]] = {}
+        for request_id, run, writer in agent.home[TurnStore].list_writers(request_ids, forms):
+            self._mails.setdefault(request_id, []).append((run, writer))
 
     def find(self, request_id: str, causes: str = "") -> str | None:
         """Return the address by which some work counts, or None if its request has no mail.
@@ -56,5 +56,5 @@ class Writers:
                 reminder, the first mail of the request counts.
         """
         mails = self._mails.get(request_id, [])
-        served = [mail for mail in mails if mail.run in causes] or mails
-        return served[0].identify_writer(self._forms) if served else None
+        served = [writer for run, writer in mails if run in causes]
+        return next(iter([*served, *(writer for _, writer in mails)]), None)

@@ -166,16 +166,6 @@ class MailStore(Store):
         rows = self._db.read_batched(f"SELECT {_FIELDS} FROM email WHERE id IN (:batch)", ids)
         return {mail.run: mail for mail in map(StoredMail._make, rows)}
 
-    def list_received(self, request_ids: Collection[str]) -> list[StoredMail]:
-        """Return the mails that some requests have received, without their texts."""
-        fields = _FIELDS.replace(" text,", " '',")
-        rows = self._db.read_batched(
-            f"SELECT {fields} FROM email WHERE request_id IN (:batch) AND request_id <> ''"
-            " AND +state = 'received' ORDER BY +stored_at",
-            request_ids,
-        )
-        return [StoredMail(*row) for row in rows]
-
     def find_title(self, request_id: str) -> str:
         """Return the title of the first mail that a request has received, or ""."""
         condition = "request_id = ? AND request_id <> '' AND state = 'received'"

@@ -211,7 +211,9 @@ class MailTransport:
     def _narrow_search(self, request_id: str, *, is_sent: bool) -> dict[str, Any]:
         if is_sent:
             return {"to": find_correspondent(self._agent, request_id)}
-        senders = {mail.sender for mail in self._store.list_received([request_id])}
+        senders = {
+            mail.sender for mail in self._store.list_of_request(request_id) if mail.is_incoming
+        }
         return {"from": senders.pop()} if len(senders) == 1 else {}
 
     def _find_own_mail(self, message_id: str) -> StoredMail | None:
