@@ -23,6 +23,7 @@ mail         The mails that an agent knows, their threads, and the limits of rul
 states       A call's state, with its journal entry and the cause that awaits it.
 approvals    The owner's decisions, and the notices about unknown calls and broken connections.
 actions      The calls that a message reports to its reader.
+failures     The calls that have not succeeded, and so need the owner's attention.
 doubt        The calls that no rule covers, because they may be repeated or corrected.
 fetching     The newest input of a request, before one of its changing calls.
 calls        The steps by which a call is made, replayed or held.

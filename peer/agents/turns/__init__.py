@@ -5,6 +5,7 @@ model takes part in these decisions, which the modules make in this order:
 
     store       The records and the queries of both, and of the *requests* that they serve.
     requests    The request that an input starts or joins, and the order of the queue.
+    requesters  The message to which later results reply, and the refusal of an unheard sender.
     states      The states of a cause and of a request, as tables.
     causes      Each tick turns new mail, alerts and the like into stored causes.
     new_mail    The mail that a person has sent, but that the agent has not stored yet.
