@@ -6,11 +6,11 @@ If one of those cannot be read, a correction is assumed. Each function returns t
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, cast
+from typing import Protocol, cast
 
-from peer.agents.connections.mail.store import MailStore
+from peer.agents.connections.mail.store import MailStore, StoredMail
 from peer.agents.connections.transport import NotSentError, Transport
 from peer.agents.definition.config import Connection, load_agent_config
 from peer.agents.peers import open_host
@@ -24,11 +24,14 @@ from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, SomaError
 
-if TYPE_CHECKING:
-    from peer.agents.connections.mailbox.transport import MailTransport
-
 _ON_ITS_WAY = "a message from its requester had not fully arrived, and may correct it"
 _UNREADABLE = "{} could not be read, so a correction may be waiting there"
+
+
+class _Mailbox(Transport, Protocol):
+    """The transport of a mailbox, whose package imports this module."""
+
+    def poll_threads(self, mails: Sequence[StoredMail]) -> None: ...
 
 
 def fetch_from_requester(agent: LocalPeer, request_id: str) -> str:
@@ -68,7 +71,7 @@ def fetch_from_mailboxes(
     names = {mail.connection for mail in mails} & {each.mailbox for each in config.routines}
     for connection in (each for each in config.connections if each.name in names):
         try:
-            with closing(cast("MailTransport", opener(connection))) as transport:
+            with closing(cast(_Mailbox, opener(connection))) as transport:
                 transport.poll_threads(mails)
         except NotSentError:  # The routine's own polls report a lasting problem.
             return _UNREADABLE.format(f"the mailbox {connection.name}")

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 from itertools import takewhile
 
-from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.store import Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
@@ -55,8 +54,7 @@ def is_chat_line(message: StoredMessage) -> bool:
 
 def is_mail_run(agent: LocalPeer, cause: Cause) -> bool:
     """Return whether a cause is a mail that a mailbox has received."""
-    run = agent.home[RoutineStore].find_run(cause.subject) if cause.routine else None
-    return run is not None and run.trigger == "mail"
+    return bool(cause.routine) and agent.home[TurnStore].find_trigger(cause.subject) == "mail"
 
 
 def list_unread(agent: LocalPeer, turn: TurnRecord, after_turn_id: int = 0) -> list[Cause]:
