@@ -11,7 +11,7 @@ from peer.interfaces.views.models import make_action_item
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust import audiences
 from peer.trust.governance.squads import list_own_squads, list_squad_members
-from peer.trust.policy import Party, build_classifier
+from peer.trust.policy import build_classifier
 from soma_protocol.messages import Restriction
 
 
@@ -22,7 +22,7 @@ def list_unshared_insights(peer: LocalPeer) -> Iterator[ActionItem]:
         squad: [
             name
             for name in list_squad_members(peer, squad)
-            if classifier.classify(name) is Party.TEAMMATE
+            if classifier.is_other_users_machine(name)
         ]
         for squad in list_own_squads(peer)
     }
