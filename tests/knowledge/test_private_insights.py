@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -42,18 +43,19 @@ class Shop(Office):
     def act[T](self, name: str, action: Callable[[Turn], T], asker: str = "kay") -> T:
         """Let an agent take a turn for a question, and return the result of its action."""
         results = []
+
+        def take_turn(turn: Turn) -> str:
+            results.append(action(turn))
+            return "Done."
+
         self.network.send(asker, name, Question(text="What do parcels need?"))
         self.network.tick(name)
-        turn = run_turn_in_process(
-            self.network.peers[name],
-            lambda turn: results.append(action(turn)) or "Done.",
-            Peer.from_local,
-        )
+        turn = run_turn_in_process(self.network.peers[name], take_turn, Peer.from_local)
         assert results, turn
         self.sync()
         return results[0]
 
-    def share(self, name: str = "clerk", text: str = FACT, **options: object) -> str:
+    def share(self, name: str = "clerk", text: str = FACT, **options: Any) -> str:
         return self.act(name, lambda turn: turn.share(text, **options))
 
     def list_holders(self) -> set[str]:

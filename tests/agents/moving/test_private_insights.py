@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer import Peer
+from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
 from tests.support.agent_machines import Machine
 from tests.support.moves import Shop, take_turns
@@ -22,14 +22,15 @@ def count_hits(machine: Machine) -> int:
 def ask_about_parcels(machine: Machine, name: str) -> str:
     """Return the prompt of an agent's turn for a question, in which it repeats the fact."""
     prompts = []
+
+    def repeat_fact(turn: Turn) -> None:
+        prompts.append(turn.prompt)
+        turn.share("The gate opens with 4471.")
+
     machine("send", name, "Which door code do parcels need?")
     machine("tick")
     with machine.open(name) as agent:
-        run_turn_in_process(
-            agent,
-            lambda turn: prompts.append(turn.prompt) or turn.share("The gate opens with 4471."),
-            Peer.from_local,
-        )
+        run_turn_in_process(agent, repeat_fact, Peer.from_local)
     return prompts[0]
 
 
