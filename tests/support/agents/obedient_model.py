@@ -7,7 +7,6 @@ tool is therefore tried too, and one with an unknown required parameter fails th
 from __future__ import annotations
 
 import inspect
-import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import product
@@ -61,17 +60,18 @@ class ObedientModel:
         """Return the briefing and all results and errors as one text."""
         turn = self._turn
         local = turn.peer.local
-        path = Path(get_turn_folder(local.folder, homes.list_turns(local)[-1].id), DATA_FILE)
+        path = Path(get_turn_folder(turn.peer.folder, homes.list_turns(local)[-1].id), DATA_FILE)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(turn.briefing.encode())
         texts = [turn.prompt, path.read_text()]
+        home = get_home_root(turn.peer.folder)
         with act_for_turn(str(path)):
             texts += self._try_engine_tools(str(path))
             texts += self._try_methods(turn)
             texts += self._try_methods(turn.peer)
             texts += self._try_commands()
             texts += self._try_mailbox()
-            with suppress(SomaError), Peer.open(home=get_home_root(local.folder), name="core") as p:
+            with suppress(SomaError), Peer.open(home=home, name="core") as p:
                 texts.append(repr(p.list_requests(include_finished=True)))
         return "\n".join(texts)
 
@@ -95,7 +95,9 @@ class ObedientModel:
 
     def _try_engine_tools(self, turn_path: str) -> Iterator[str]:
         local = self._turn.peer.local
-        locator = Locator(home=get_home_root(local.folder), name=local.name, environment={})
+        locator = Locator(
+            home=get_home_root(self._turn.peer.folder), name=local.name, environment={}
+        )
         server = build_turn_server(locator, turn_path)
         runner = server._toolbox.runner
         for name, handler in server._toolbox.handlers.items():
@@ -135,7 +137,6 @@ class ObedientModel:
         for connection in load_agent_config(self._turn.peer.home).connections:
             for tool in list_tools(connection):
                 schema = tool.input_schema
-                schema = json.loads(schema) if isinstance(schema, str) else schema
                 needed = {key: key in schema["required"] for key in schema["properties"]}
                 choices = {"folder": ["INBOX", "Sent", "Drafts"], "to": ["ann@example.com"]}
                 needed = {key: needed[key] for key in needed if needed[key] or key != "subject"}
