@@ -391,6 +391,10 @@ class Classifier:
         member = self._find_member(name)
         return is_other and member is not None and not (member.host or member.pool)
 
+    def is_guest(self, name: str) -> bool:
+        """Return whether the roster makes a member a guest, even if it is muted."""
+        return self.get_relation(name) is Party.GUEST
+
     def list_copy_holders(self) -> list[Member]:
         """Return the other machines that have exactly the users of the local one (COPY-1).
 

@@ -59,8 +59,11 @@ def receive_control(agent: LocalPeer, item: Item, audience: str) -> str | None:
     request = agent.home[TurnStore].find_request(request_id)
     if request is None:  # It may yet arrive, and is then cancelled at once.
         request = Request(request_id, order.sender, agent.clock.wall_ms(), is_by_owner)
-    is_trusted = is_by_owner or find_allowed_ids(agent, Action.WAKE, [order], is_accepted=True)
-    is_trusted = is_trusted or (action == "cancel" and is_from_muted_member(agent, order))
+    is_trusted = (
+        is_by_owner
+        or find_allowed_ids(agent, Action.WAKE, [order], is_accepted=True)
+        or (action == "cancel" and is_from_muted_member(agent, order))
+    )
     if not (is_by_owner or (is_trusted and request.requester == order.sender)):
         return f"message {item.id[:8]} is refused: only its requester can {action} a request"
     result = control_request(agent, request, action, is_by_user=item.head.is_by_user)

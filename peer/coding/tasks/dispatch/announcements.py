@@ -23,7 +23,7 @@ from peer.coding.tasks.wire.heartbeat import AnnouncedTask
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import Party, build_classifier
+from peer.trust.policy import build_classifier
 from soma_protocol import limits
 from soma_protocol.relay import cluster_of, linked_clusters
 
@@ -65,7 +65,7 @@ def _may_announce(peer: LocalPeer) -> bool:
     authorization, classifier = get_authorization(peer), build_classifier(peer)
     members = filter(None, map(authorization.find_member, authorization.other_members))
     has_guest = any(
-        classifier.get_relation(member.name) is Party.GUEST
+        classifier.is_guest(member.name)
         for member in members
         if not linked_clusters(member.roles)  # A bridge forwards no heartbeat.
     )
