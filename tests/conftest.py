@@ -44,10 +44,17 @@ FULL_RUN_PATHS = (
     "tests/architecture/test_process_checks.py",
     "tests/architecture/test_tiers.py",
     # These are campaigns and large networks, whose mechanisms have smaller tests too.
+    "tests/agents/journal/test_two_machines.py",
+    "tests/agents/moving/test_inherited_work.py",
+    "tests/bus/mail/test_shared_inbox.py",
     "tests/fuzz/",
-    "tests/home/git_remote/test_commands.py",
-    "tests/knowledge/gossip/test_halts.py",
-    "tests/knowledge/gossip/test_hierarchy.py",
+    "tests/home/git_remote/",
+    "tests/interfaces/cli/test_link_folder.py",
+    "tests/interfaces/cli/test_simulate.py",
+    "tests/journeys/test_week_away.py",
+    "tests/knowledge/gossip/",
+    # This repeats the shared folder's contract for each backend.
+    "tests/contract/test_share.py",
     # The tests from 0.4 take a home through every step.
     "tests/service/migration/test_from_0_5.py",
     "tests/service/migration/test_from_0_6.py",
