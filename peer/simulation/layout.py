@@ -155,6 +155,8 @@ def build_layout(scenario: Scenario) -> Layout:
     require(scenario.agents or scenario.teams, "there is no agent", "add one", "agents")
     for index, group in enumerate(scenario.agents):
         _check_time(scenario, group.joins, "agents", index, "joins")
+        is_exported = group.export or not group.answer_linked
+        require(is_exported, "it needs `export`", "set that too", "agents", index, "answer_linked")
         with locate_errors("agents", index, "cluster"):
             clusters = layout.find_clusters(group.cluster)
         for cluster in clusters:

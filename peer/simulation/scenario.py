@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import make_dataclass
 from itertools import accumulate
 from operator import mul
 from types import GenericAlias
@@ -156,7 +157,10 @@ def _convert_to_toml(value: Any) -> Any:
 
 
 class _Table(TomlModel, metaclass=_TableType):
-    pass
+    @classmethod
+    def __pydantic_init_subclass__(cls, **options: Any) -> None:
+        """Let `dataclasses.replace` and `dataclasses.fields` take a table."""
+        cls.__dataclass_fields__ = make_dataclass("", cls.list_keys()).__dataclass_fields__  # type: ignore[attr-defined]
 
 
 class StandIn(_Table):
@@ -254,8 +258,6 @@ class AgentGroup(_Table):
 
     @model_validator(mode="after")
     def _check_answers(self) -> Self:
-        is_exported = self.export or not self.answer_linked
-        require(is_exported, "it needs `export`", "set that too", "answer_linked")
         has_files = isinstance(self.function, str) or not self.answer_files
         fix = "give the function as FILE:FUNCTION"
         require(has_files, "the agents have no files", fix, "answer_files")

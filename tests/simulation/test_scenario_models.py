@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -36,3 +37,13 @@ def test_invalid_table_is_refused_with_its_key(create: Callable[[], object], cau
 def test_wrong_reference_is_refused_with_its_place() -> None:
     with pytest.raises(UsageError, match=r"^agents\[0\]\.cluster: no cluster is named"):
         simulate(Scenario(agents=[AgentGroup("scout", print, cluster="far")]))
+
+
+def test_table_can_be_completed_with_replace() -> None:
+    group = AgentGroup("expert", lambda turn: None, answer_linked=5)
+    with pytest.raises(UsageError, match=r"^agents\[0\]\.answer_linked: it needs `export`"):
+        simulate(Scenario(agents=[group]))
+    exported = replace(group, export=True)
+    assert (exported.name, exported.answer_linked, exported.export) == ("expert", 5, True)
+    with pytest.raises(UsageError, match="at least 1"):
+        replace(group, count=0)
