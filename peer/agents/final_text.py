@@ -14,8 +14,14 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from peer.agents.connections.actions import Report, attach_journal, prepare_report
-from peer.agents.connections.failures import is_open_failure
+from peer.agents.connections.actions import (
+    Entry,
+    Report,
+    ReportStore,
+    attach_journal,
+    prepare_report,
+)
+from peer.agents.connections.failures import concerns_owner, is_open_failure
 from peer.agents.connections.store import CALL, CallStore
 from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.journal.store import ITEM, NOTICE, JournalStore
@@ -164,20 +170,36 @@ def send_final_text(
 
 
 def report_refusals(peer: LocalPeer, request_id: str) -> None:
-    """Tell the owner if an approved call of a request has failed, unless they know (CALL-22).
+    """Tell the owner if a call of a request has failed, unless they know (CALL-22).
 
+    A call that no person has approved is reported only if its request ends without listing it.
     It requires a transaction. `announce_calls` reports a call whose outcome is unknown.
     """
     report = prepare_report(peer, request_id, find_owner(peer))
-    if any(each.is_failure and each.outcome != "unknown" for each in report.entries):
+    failures = [each for each in report.entries if each.is_failure and each.outcome != "unknown"]
+    calls = [peer.home[CallStore].find(each.subject) for each in failures]
+    if any(call and concerns_owner(call) for call in calls):
         text = f"A call that you approved for {peer.name} has not succeeded."
         unused = peer.home[CallStore].list_unused_approvals(peer.clock.wall_ms())
         if {call.id for call in unused} & {entry.subject for entry in report.entries}:
             text += (
-                " For a day, your approval also covers its repeat. To end that, find it with"
-                " `peer approve --all` on the agent's machine, and deny it."
+                " For a day, your approval also covers its repeat in this request. To end that,"
+                " find it with `peer approve --all` on the agent's machine, and deny it."
             )
         queue_report(peer, request_id, report, text)
+    elif any(_is_unreported_refusal(peer, each) for each in report.entries):
+        unfinished = peer.home[TurnStore].list_causes("pending", "waiting", "held", "failed")
+        if all(cause.request_id != request_id for cause in unfinished):
+            text = f"A call was refused, and {peer.name} has ended its work without reporting that."
+            queue_report(peer, request_id, report, text)
+
+
+def _is_unreported_refusal(peer: LocalPeer, entry: Entry) -> bool:
+    """Return whether no message lists a refused call of the agent, or of its owner's other one."""
+    if entry.call is None or entry.outcome != "refused":
+        return False
+    is_handed_up = bool(entry.call.agent) and not entry.call.claimed_by
+    return (entry.is_failure or is_handed_up) and not peer.home[ReportStore].is_reported(entry)
 
 
 def report_delayed_refusals(peer: LocalPeer) -> None:

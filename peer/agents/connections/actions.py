@@ -60,6 +60,11 @@ class ReportStore(Store):
         sql = "SELECT subject, outcome FROM reported_call WHERE journal_id = ? AND reader = ?"
         return {row[0]: row[1] for row in self._db.read(sql, journal_id, reader)}
 
+    def is_reported(self, entry: Entry) -> bool:
+        """Return whether any reader has been told a call's present outcome."""
+        sql = "SELECT 1 FROM reported_call WHERE journal_id = ? AND subject = ? AND outcome = ?"
+        return self._db.read_one(sql, entry.journal_id, entry.subject, entry.outcome) is not None
+
     def save_outcome(self, journal_id: int, reader: str, subject: str, outcome: str) -> None:
         """Record that a reader has been told an outcome."""
         sql = "REPLACE INTO reported_call VALUES (?, ?, ?, ?)"

@@ -36,6 +36,7 @@ from peer.agents.connections.states import (
     find_withdrawal_reason,
     format_call,
     is_unannounced,
+    mark_approval,
     may_send,
     save_call,
 )
@@ -192,6 +193,8 @@ def decide_call(
         decided = decided._replace(reason="" if approve else reason)
         decided = decided._replace(decided_by=approver or THE_OWNER)
         save_call(agent, decided._replace(is_approved=approve, sent_at=0))
+        if approve:
+            mark_approval(agent, decided)
         _report_decision(agent, compute_approval_id(agent.name, call), decided)
 
 

@@ -54,7 +54,7 @@ from peer.agents.connections.states import (
     compute_approval_id,
     describe_correction,
     describe_outcome,
-    explain_lost_rule,
+    explain_lost_permission,
     find_withdrawal_reason,
     format_call,
     hold_again,
@@ -246,8 +246,9 @@ class ConnectionClient:
             problem = str(error)
         read_orders(agent)
         call = agent.home[CallStore].find(call_id)
-        # A message that is on its way holds the call when it arrives, and an outage only delays it.
-        if call and call.is_unasked and self._fetch_input(call.call, find_request_id(agent, call)):
+        gap = self._fetch_input(call.call, find_request_id(agent, call)) if call else ""
+        # An outage delays an automatic attempt, but not a call that was approved in spite of it.
+        if call and gap and (call.is_unasked or call.is_retrying):
             return
         with agent.home.transaction():
             call = agent.home[CallStore].find(call_id)
@@ -259,8 +260,11 @@ class ConnectionClient:
                 return
             if call.is_retrying and not may_retry(agent, call):
                 return
-            if reason := explain_lost_rule(agent, call):
-                hold_again(agent, call, f"it was NOT sent, because {reason}")
+            if reason := explain_lost_permission(agent, call):
+                if call.is_in_doubt:
+                    mark_unknown(agent, call, f"it had no result, and {reason}")
+                else:
+                    hold_again(agent, call, f"it was NOT sent, because {reason}")
                 return
             call = call._replace(approved_until=agent.clock.wall_ms() + DAY_MS)
             if problem:

@@ -11,7 +11,8 @@ five situations in this order.
 | Another input of the request or batch made calls   | Identical ones                            |
 | A timed routine's run failed after changing calls  | Those to the same endpoint, until a run   |
 |                                                    | has succeeded or waits                    |
-| The request has a message or a mail that is unread | All                                       |
+| The request has an unread message or mail, or its  | All                                       |
+| requester an unread chat line                      |                                           |
 
 The first kind of doubt passes to the messages and reminders of such work, which may be repetitions
 too. A call whose outcome is unknown never counts as matched for its own endpoint.

@@ -5,15 +5,21 @@
 
 from __future__ import annotations
 
+from http import HTTPStatus
+
 from peer.agents.connections.store import OPEN_STATES, THE_OWNER, CallStore, StoredCall
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 
+# These replies object to a call's arguments. The error of a tool has no status.
+_INVALID = (0, HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY)
+
 
 def is_open_failure(agent: LocalPeer, call: StoredCall) -> bool:
-    """Return whether a call has failed after its approval, or may have, and is not replaced.
+    """Return whether a call has failed, or may have, and is not replaced.
 
-    Only the same call replaces it. One with the same target may be another customer's refund.
+    The same call replaces it. One with the same target may be another customer's refund, and
+    counts only as the repair of an invalid call that no person has approved.
 
     Args:
         agent: The agent, or a copy of it.
@@ -22,7 +28,9 @@ def is_open_failure(agent: LocalPeer, call: StoredCall) -> bool:
     is_owners_decision = call.state == "denied" and call.decided_by in ("", THE_OWNER)
     if call.outcome == "done" or call.state in OPEN_STATES or is_owners_decision:
         return False  # An open call has an approval of its own, or is being sent.
-    if not (call.is_in_doubt or _was_approved(call)):
+    # The owner has one report of a connection that does not work, for all of its calls (CALL-6).
+    is_outage = call.state == "failed" and call.status in (0, HTTPStatus.UNAUTHORIZED)
+    if not concerns_owner(call) and (call.outcome != "refused" or is_outage):
         return False
     store = agent.home[TurnStore]
     turn = store.find_turn(call.turn_id)
@@ -34,8 +42,20 @@ def is_open_failure(agent: LocalPeer, call: StoredCall) -> bool:
         later.outcome == "done" or _was_approved(later)
         for later in calls
         if later.entry_id > call.entry_id
-        if call.is_identical(later.call) or call.is_identical(later.original)
+        if call.is_identical(later.call)
+        or call.is_identical(later.original)
+        or _repairs(later, call)
     )
+
+
+def concerns_owner(call: StoredCall) -> bool:
+    """Return whether a call's failure needs the owner even if an answer has listed it."""
+    return call.is_in_doubt or _was_approved(call)
+
+
+def _repairs(later: StoredCall, call: StoredCall) -> bool:
+    new, old = ((each.connection, each.method, each.path.split("?")[0]) for each in (later, call))
+    return new == old and call.status in _INVALID and not concerns_owner(call)
 
 
 def _was_approved(call: StoredCall) -> bool:

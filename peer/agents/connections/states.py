@@ -33,11 +33,11 @@ from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.turns.outcomes import continue_requests
 from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
-from peer.agents.turns.unread import list_unread
+from peer.agents.turns.unread import list_corrections_after, list_unread
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
-from peer.home.text import truncate
+from peer.home.text import format_timestamp, truncate
 from peer.trust.approvals.kinds import ID_CHARS, hash_content
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
@@ -62,6 +62,7 @@ _DENIED_IN_DOUBT = (
     "No result came, and {decider} has decided that it is not sent again. That is the usual"
     " decision if it has taken effect, but only the service can confirm that it has"
 )
+_OVERTAKEN = "a message or mail that may correct it came after its approval ({})"
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
     "held": "This machine has not made it, and it waits for approval",
@@ -168,6 +169,14 @@ def await_call(agent: LocalPeer, call: StoredCall, turn_id: int) -> None:
     agent.home[TurnStore].add_cause(cause._replace(parent_turn=turn_id, journal_id=call.journal_id))
 
 
+def mark_approval(agent: LocalPeer, call: StoredCall) -> None:
+    """Make a call's cause the newest one, so that the causes after it came after the approval."""
+    store = agent.home[TurnStore]
+    if cause := store.find_cause(CALL, call.subject):
+        store.remove_cause(cause)
+        store.save_cause(cause)
+
+
 def settle_call(agent: LocalPeer, call: StoredCall) -> None:
     """Record that a turn of a call's journal has its outcome, so that no continuation brings it."""
     cause = agent.home[TurnStore].find_cause(CALL, call.subject)
@@ -211,17 +220,21 @@ def hold_again(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
     return save_call(agent, held._replace(is_approved=False, is_announced=False, approved_until=0))
 
 
-def explain_lost_rule(agent: LocalPeer, call: StoredCall) -> str:
-    """Return why a rule no longer covers a waiting call that it has permitted, or "" (CALL-36)."""
-    if not call.is_unasked:
-        return ""
-    connection = find_connection(agent, call.connection)
-    if connection is None or call.rule_hash not in map(hash_rule, connection.allow):
-        return "its rule is revoked or changed"
+def explain_lost_permission(agent: LocalPeer, call: StoredCall) -> str:
+    """Return why its rule or its approval no longer covers a waiting call, or "" (CALL-36)."""
+    store = agent.home[TurnStore]
+    turn = store.find_turn(call.turn_id)
+    if call.is_unasked:
+        connection = find_connection(agent, call.connection)
+        if connection is None or call.rule_hash not in map(hash_rule, connection.allow):
+            return "its rule is revoked or changed"
+    elif turn and (cause := store.find_cause(CALL, call.subject)):
+        later = _omit_shown_mails(agent, call.call, turn, list_corrections_after(agent, cause))
+        # With the time, each correction gives the approval a new ID.
+        return _OVERTAKEN.format(format_timestamp(later[-1].added_at)) if later else ""
     # No turn can withdraw such a call, so reading a correction would not be enough.
     entries = agent.home[JournalStore].list_entries(call.journal_id)
     is_steered = any(entry.kind == STEERING and entry.id > call.entry_id for entry in entries)
-    turn = agent.home[TurnStore].find_turn(call.turn_id)
     is_corrected = is_steered or (turn and list_corrections(agent, call.call, turn, turn.id))
     return UNREAD if is_corrected else ""
 
@@ -230,7 +243,12 @@ def list_corrections(
     agent: LocalPeer, call: Call, turn: TurnRecord, after_turn_id: int
 ) -> list[Cause]:
     """Return the result of `list_unread`, except the mails that MAIL-5 shows a mail's approver."""
-    unread = list_unread(agent, turn, after_turn_id)
+    return _omit_shown_mails(agent, call, turn, list_unread(agent, turn, after_turn_id))
+
+
+def _omit_shown_mails(
+    agent: LocalPeer, call: Call, turn: TurnRecord, unread: list[Cause]
+) -> list[Cause]:
     connection = find_connection(agent, call.connection) if unread else None
     if not (connection and connection.imap and call.method in SENDING_TOOLS):
         return unread
@@ -259,7 +277,9 @@ def may_retry(agent: LocalPeer, call: StoredCall) -> bool:
     connection = find_connection(agent, call.connection)
     is_recent = call.sent_at > 0 and 0 <= agent.clock.wall_ms() - call.sent_at < RETRY_PERIOD_MS
     is_safe = connection is not None and connection.idempotent and is_recent
-    return is_safe and not (explain_lost_rule(agent, call) or find_withdrawal_reason(agent, call))
+    return is_safe and not (
+        explain_lost_permission(agent, call) or find_withdrawal_reason(agent, call)
+    )
 
 
 def find_withdrawal_reason(agent: LocalPeer, call: StoredCall) -> str:
@@ -338,7 +358,7 @@ def update_calls(agent: LocalPeer) -> None:
             continue  # The owner must hear of it even if it is obsolete.
         elif reason := obsolete.get(call.id):
             save_call(agent, call._replace(state="withdrawn", reason=reason))
-        elif call.is_queued and (reason := explain_lost_rule(agent, call)):
+        elif call.is_queued and (reason := explain_lost_permission(agent, call)):
             hold_again(agent, call, f"it was NOT sent, because {reason}")
 
 

@@ -355,6 +355,12 @@ class TurnStore(Store):
         rows = self._db.read(f"{_SELECT_CAUSE} WHERE journal_id > ?", turn_id)
         return [Cause(*row) for row in rows]
 
+    def list_causes_after(self, cause: Cause) -> list[Cause]:
+        """Return the causes that were stored after one, in any state, oldest first."""
+        row_id = "SELECT row_id FROM turn_cause WHERE kind = ? AND subject = ?"
+        sql = f"{_SELECT_CAUSE} WHERE row_id > ({row_id}) ORDER BY row_id"
+        return [Cause(*row) for row in self._db.read(sql, cause.kind, cause.subject)]
+
     def count_open_requests(self) -> int:
         """Count the requests that are neither done nor cancelled."""
         return int(self._db.read_cached(f"SELECT count(*) FROM ({OPEN_REQUEST_IDS})")[0][0])

@@ -2,6 +2,7 @@
 
 They are the further input of its request, its requester's answers, and its requester's chat lines.
 A chat line names no request, so it concerns all requests of its writer. No text is examined.
+A confined turn never reads such a line, so each one that came after its input stays unread.
 """
 
 from __future__ import annotations
@@ -81,11 +82,27 @@ def list_unread(agent: LocalPeer, turn: TurnRecord, after_turn_id: int = 0) -> l
     # The parts of a split batch are requests of their own, but can continue together.
     inputs = store.list_inputs(turn.journal_id)
     served_ids = {each.request_id for each in inputs if (each.kind, each.subject) in given}
+    own_ids = {request.id, *served_ids}
+    if request.is_confined and inputs:  # Its briefing quotes no other request.
+        later = store.list_causes_after(inputs[0])
+        candidates += [cause for cause in later if cause.request_id not in own_ids]
     return [
         cause
         for cause in dict.fromkeys(candidates)
         if (cause.kind, cause.subject) not in given
-        if _may_correct(agent, request, cause, is_own=cause.request_id in {request.id, *served_ids})
+        if _may_correct(agent, request, cause, is_own=cause.request_id in own_ids)
+    ]
+
+
+def list_corrections_after(agent: LocalPeer, outcome: Cause) -> list[Cause]:
+    """Return the causes after an awaited one that may correct its request, even if read."""
+    store = agent.home[TurnStore]
+    if (request := store.find_request(outcome.request_id)) is None:
+        return []
+    return [
+        cause
+        for cause in store.list_causes_after(outcome)
+        if _may_correct(agent, request, cause, is_own=cause.request_id == request.id)
     ]
 
 

@@ -1,4 +1,4 @@
-"""The action items about approved calls that have not succeeded (CALL-24).
+"""The action items about calls that have not succeeded (CALL-24).
 
 An agent reports such a call in a message, and all of the owner's machines share that message and
 its read mark. The agent's records, or their copy, say whether a later call has replaced it. Without
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.agents.connections.failures import is_open_failure
+from peer.agents.connections.failures import concerns_owner, is_open_failure
 from peer.agents.connections.store import CALL, CallStore
 from peer.agents.status import open_agent_records
 from peer.agents.turns.store import TurnStore
@@ -100,7 +100,7 @@ def _is_open(peer: LocalPeer, message: StoredMessage, action: MessageAction) -> 
         call = agent.home[CallStore].find(action.id) if agent else None
         # A copy with another outcome may be older than the message.
         if agent and call and call.outcome in (action.outcome, "done"):
-            is_open = is_open_failure(agent, call)
+            is_open = is_open_failure(agent, call) and (bool(message.auto) or concerns_owner(call))
     return is_open and not any(
         each.read_at is not None for each in _list_reports(peer, action.id, action.outcome)
     )

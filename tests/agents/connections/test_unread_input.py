@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer import Turn
+from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.clients import send_approved_calls
 from peer.agents.connections.transport import NoReplyError
 from peer.agents.connections.withdrawal import withdraw_call
@@ -272,3 +273,40 @@ def test_batch_is_split_after_two_failures_and_its_parts_make_a_call_once(till: 
     till.office.end_turn()
     till.begin_next_turn()
     assert (list_inputs(till), till.call().state) == (ids[1:], "held")
+
+
+@pytest.mark.parametrize("body", [STOP, CHAT])
+@pytest.mark.parametrize("is_before_approval", [False, True])
+def test_correction_ends_the_retries_of_a_call_that_was_approved_before_it(
+    till: Till, body: Any, is_before_approval: bool
+) -> None:
+    """CALL-36."""
+    till.define(replace(SHOP, idempotent=True))
+    till.call(HELD)
+    till.office.end_turn(is_suspended=True)
+    if is_before_approval:
+        write(till, "kay", body)
+        till.office.tick()
+    decide_call(till.agent, till.stored, approve=True)
+    till.outcomes.append(NoReplyError("lost"))
+    send_approved_calls(till.agent, till.open)
+    if not is_before_approval:
+        write(till, "kay", body)
+    send_approved_calls(till.agent, till.open)
+    till.office.tick()
+    expected = (2, "done") if is_before_approval else (1, "unknown")
+    assert (len(till.sent), till.stored.state) == expected
+
+
+@pytest.mark.parametrize(("state", "send_count"), [("held", 0), ("unknown", 1)])
+def test_correction_after_an_approval_asks_again(till: Till, state: str, send_count: int) -> None:
+    """CALL-36."""
+    till.call(HELD)
+    till.office.end_turn(is_suspended=True)
+    decide_call(till.agent, till.change(state=state, send_count=send_count), approve=True)
+    write(till, "kay", STOP)
+    send_approved_calls(till.agent, till.open)
+    assert (till.sent, till.stored.state, till.stored.send_count) == ([], state, send_count)
+    decide_call(till.agent, till.stored, approve=True)
+    send_approved_calls(till.agent, till.open)
+    assert till.sent == [HELD]

@@ -1,4 +1,4 @@
-"""An approved call that has not succeeded needs the owner's attention on each machine."""
+"""A call that has not succeeded needs the owner's attention on each machine."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from peer.home.caller import UNREGISTERED, Caller
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.messages import Control, Question
 from soma_protocol.records import replace
+from tests.agents.conftest import make_team
 from tests.support import homes
 from tests.support.agents.office import Office
-from tests.support.agents.till import HELD, Till
+from tests.support.agents.till import HELD, REFUND, SHOP, Till
 from tests.support.colleagues import open_office
+from tests.support.turns import OWNER, AcceptingService
 from tests.support.web_client import WebClient
 
-__all__ = ["open_office"]
+__all__ = ["make_team", "open_office"]
 
 
 def list_failures(peer) -> list[ActionItem]:
@@ -67,6 +69,71 @@ def test_refusal_needs_attention_on_each_machine_until_it_is_read_on_one(
     desk = Peer.from_local(office.network.peers["desk"])
     desk.mark_read([desk.message(item.subject)])
     assert count_failures(office) == [0, 0]
+
+
+@pytest.mark.parametrize(
+    ("status", "next_call", "count"),
+    [(402, "", 1), (429, "", 1), (402, "order=2", 1), (402, REFUND.data, 0), (422, "order=2", 0)],
+)
+def test_silent_turns_refused_call_under_a_rule_needs_attention_unless_it_is_repaired(
+    status: int, next_call: str, count: int
+) -> None:
+    """CALL-22, CALL-24."""
+    till = Till(office := Office())
+    office.end_turn(text="Nothing to do.")
+    office.receive("kay", "Refund it.")
+    till.begin_next_turn()
+    till.outcomes.append(Reply("no", True, status))
+    till.call()
+    if next_call:
+        till.call(REFUND._replace(data=next_call))
+    office.end_turn(text="NO_REPLY")
+    assert count_failures(office) == [count, count]
+
+
+def test_refused_call_under_a_rule_needs_no_attention_if_a_colleague_is_told() -> None:
+    """CALL-22."""
+    till = Till(office := Office())
+    office.end_turn(text="Nothing to do.")
+    office.receive("ben", Question(text="Refund?"))
+    till.begin_next_turn()
+    till.outcomes.append(Reply("no", True, 402))
+    till.call()
+    till.repeat_turn()
+    office.end_turn(text="It has failed.")
+    assert (count_failures(office), till.count_notices()) == ([0, 0], 0)
+
+
+@pytest.mark.parametrize(("text", "count"), [("It has failed.", 0), ("NO_REPLY", 1)])
+@pytest.mark.parametrize("asked", ["clerk", "lead"])
+def test_refused_call_under_a_rule_needs_attention_only_if_no_answer_lists_it(
+    make_team, asked: str, text: str, count: int
+) -> None:
+    """CALL-22, CALL-24."""
+
+    class Refusing(AcceptingService):
+        def send(self, call, idempotency_key: str) -> Reply:
+            return Reply("no", True, 402)
+
+    def refund(turn) -> str:
+        with suppress(CallError):
+            turn.call("shop", "POST", "/refunds")
+        return text if asked == "clerk" else "It has failed."
+
+    def delegate(turn) -> str:
+        if not homes.list_calls(team["clerk"]):
+            turn.ask("clerk", "Refund it.")
+            return "NO_REPLY"
+        return text
+
+    team = make_team(clerk=refund, lead=delegate)
+    team.configure("clerk", connections=(SHOP,))
+    team.services["shop"] = Refusing()
+    team.api().send(asked, "Refund it.")
+    for _ in range(4):
+        team.run()
+    assert [call.outcome for call in homes.list_calls(team["clerk"])] == ["refused"]
+    assert len(list_failures(team[OWNER])) == count
 
 
 def test_refusal_is_reported_although_the_next_turn_takes_long() -> None:

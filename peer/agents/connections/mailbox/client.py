@@ -26,7 +26,7 @@ from peer.agents.connections.matching import Verdict
 from peer.agents.connections.states import (
     MAX_OUTBOX_DELAY_MS,
     MAX_RETRY_DELAY_MS,
-    explain_lost_rule,
+    explain_lost_permission,
     hold_again,
     mark_unknown,
     queue_mail,
@@ -92,7 +92,7 @@ class MailboxClient(ConnectionClient):
                 # The poll may have found other mail of the request, and the owner may have removed
                 # a form while this one waited for its server.
                 if call.is_unasked and (
-                    reason := explain_lost_rule(agent, call)
+                    reason := explain_lost_permission(agent, call)
                     or explain_redirection(agent, self._connection, call.call, request_id)
                 ):
                     return hold_again(agent, call, f"it was NOT sent, because {reason}")
