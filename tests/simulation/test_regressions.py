@@ -12,6 +12,7 @@ import pytest
 
 from peer.bus.delivery.send import AUDITED_PAGES_PER_TICK
 from peer.home.storage import state_keys
+from peer.knowledge.handlers import MATCH_LABEL
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Insight, Question
 from soma_registry import layout
@@ -290,15 +291,14 @@ def test_broadcast_file_wrongly_marked_unwritten_is_not_reread_every_tick() -> N
 
 
 def test_automatic_answer_finds_insight_among_low_confidence_insights() -> None:
-
     network = make_network()
     network.send("core", "all", make_insight("copper melts at 1085", "copper"))
     for _ in range(4):
         network.send("core", "all", Insight(text="perhaps", topics=("copper",), confidence=100))
     network.send("scout", "core", Question(text="when does it melt?", topics=("copper",)))
     network.run_rounds(3)
-    answers = [text for text in network.processed("scout") if text.startswith("core: copper melts")]
-    assert len(answers) == 2, "expected the published insight and the answer"
+    [match] = [text for text in network.processed("scout") if MATCH_LABEL in text]
+    assert match.startswith(f"core: {MATCH_LABEL} copper melts at 1085")
 
 
 def test_peer_restored_from_old_backup_is_flagged_by_a_neighbour_and_recovers_on_repair() -> None:

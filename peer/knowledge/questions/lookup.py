@@ -12,8 +12,8 @@ from peer.trust.governance.squads import list_memberships
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question
 
-# An answer that is probably wrong is worse than no answer.
-MIN_ANSWER_CERTAINTY = 0.5
+# A match that is probably wrong is worse than no match.
+MIN_MATCH_CERTAINTY = 0.5
 
 
 def list_matching_insights(peer: LocalPeer, question: Question) -> list[FoundInsight]:
@@ -25,7 +25,7 @@ def list_matching_insights(peer: LocalPeer, question: Question) -> list[FoundIns
     return [*filter(None, found)][:MAX_MATCHES]
 
 
-def find_answering_insight(
+def find_matching_insight(
     peer: LocalPeer, question: Question, readers: Collection[str] = ()
 ) -> FoundInsight | None:
     """Return the insight that passes the relevance gate for a question, or its correction.
@@ -33,7 +33,7 @@ def find_answering_insight(
     Args:
         peer: The peer whose knowledge and trust are used.
         question: The question.
-        readers: The full addresses of the other peers that will see the answer; none if the local
+        readers: The full addresses of the other peers that will see the match; none if the local
             peer asks. They are not sent their own insights, or those that they already know.
     """
     best = _match_question(peer, question, readers).select_answer()
@@ -55,7 +55,7 @@ def _prepare_quotation(
     peer: LocalPeer, question: Question, match: RelevantInsight, readers: Collection[str]
 ) -> FoundInsight | None:
     insight = match.correction or match
-    if insight.belief.opinion.certainty < MIN_ANSWER_CERTAINTY:
+    if insight.belief.opinion.certainty < MIN_MATCH_CERTAINTY:
         return None
     if set(readers).intersection(insight.authors) or question.known_answer in insight.ids:
         return None

@@ -20,7 +20,7 @@ from peer.home.tick_report import TickReport
 from peer.knowledge.handlers import store_knowledge
 from peer.knowledge.insights.visibility import list_reply_readers
 from peer.knowledge.questions.linked import is_from_below
-from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.questions.lookup import find_matching_insight
 from peer.knowledge.storage.index import KnowledgeIndex
 from peer.service.tick import effects
 from peer.service.tick.fair_queue import iter_fair_order
@@ -84,7 +84,7 @@ class HomeView:
             return None
         lookup_times_ms = self._peer.lookup_times_ms.setdefault(self._sender, [])
         lookup_times_ms.append(self._peer.clock.monotonic_ms())
-        insight = find_answering_insight(self._peer, question, self._readers)
+        insight = find_matching_insight(self._peer, question, self._readers)
         return None if insight and own_only and insight.authors[0] != self.address else insight
 
     @property

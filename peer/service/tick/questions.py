@@ -33,7 +33,7 @@ from peer.knowledge.questions.asking import store_own_match
 from peer.knowledge.questions.findings import has_left_cluster
 from peer.knowledge.questions.history import QuestionHistory
 from peer.knowledge.questions.linked import is_from_below
-from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.questions.lookup import find_matching_insight
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.service.tick import question_schedule
 from peer.service.tick.linked_questions import LinkedFollowUp
@@ -198,7 +198,7 @@ class _FollowUp:
         self, question: QuestionHistory, readers: Collection[str]
     ) -> FoundInsight | None:
         """Return the insight that answers a question, if it arrived after the question did."""
-        insight = find_answering_insight(self._peer, question.body, readers)
+        insight = find_matching_insight(self._peer, question.body, readers)
         node = self._peer.home.nodes.get(insight.item.id) if insight else None
         return insight if node and node.row_id > question.node.row_id else None
 
