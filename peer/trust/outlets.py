@@ -62,13 +62,16 @@ def _index_private_data(rights: Iterable[Right]) -> dict[str, Right]:
     return {_hash_texts([right.describe()]): right for right in rights}
 
 
-def announce_private_data(rights: Iterable[Right]) -> tuple[str, ...] | None:
-    """Return `AgentStatus.private_data` for some rights. It is public, and omits addresses."""
+def announce_private_data(home: Home, rights: Iterable[Right]) -> tuple[str, ...] | None:
+    """Return `AgentStatus.private_data` for some rights. It is public, and omits addresses.
+
+    An agent that has only had private input announces an empty list (CAUSE-23).
+    """
     entries = tuple(
         f"{id} {one_line(right._replace(address='').describe(), _ANNOUNCED_CHARS)}"
         for id, right in _index_private_data(rights).items()
     )
-    return entries or None
+    return entries if entries or home.state.has(state_keys.HAS_PRIVATE_INPUT) else None
 
 
 def hash_private_data(home: Home, rights: Iterable[Right]) -> str | None:
@@ -114,6 +117,8 @@ class OutletFilter:
         fields = self._load_item(item_id) if item_id else {}
         if not (any(map(self.is_teammate, authors)) or self._quotes_teammate(fields)):
             return False
+        if not item_id and any(each is not None for each in self._holdings.values()):
+            fields = {"private_data": _INPUT_ONLY}  # A title or an offer has no mark of its own.
         return self._awaits_approval(fields) or self._precedes_heartbeat(fields)
 
     def awaits_approval(self, item_id: str) -> bool:
@@ -145,8 +150,11 @@ class OutletFilter:
     @cached_property
     def private_data(self) -> dict[str, dict[str, str]]:
         """A phrase for each connection and folder, by the teammate's name and then by its ID."""
-        entries = {member.name: self._find_private_data(member) for member in self.teammates}
-        return {name: phrases for name, phrases in entries.items() if phrases}
+        return {name: phrases for name, phrases in self._holdings.items() if phrases}
+
+    @cached_property
+    def _holdings(self) -> dict[str, dict[str, str] | None]:
+        return {member.name: self._find_private_data(member) for member in self.teammates}
 
     def describe_scope(self) -> Row:
         """Return the `details` that say what a decision about the outlets covers."""
@@ -164,18 +172,22 @@ class OutletFilter:
                 return decision
         return None
 
-    def _find_private_data(self, member: Member) -> dict[str, str]:
+    def _find_private_data(self, member: Member) -> dict[str, str] | None:
+        """Return a teammate's phrases by ID, or None if it has not even had private input."""
         if folder := self._home_peers.get(member.name):
             with suppress(HomeError), closing(open_home_in(folder)) as home:
                 # The agent may have moved away from this directory.
                 is_current = member.get_key_state(read_identity(folder).key) == "active"
                 if is_current and is_agent_home(home):
                     rights = _index_private_data(self._load_rights(home, Guard.PRIVATE_DATA))
-                    return {id: right.describe() for id, right in rights.items()}
+                    phrases = {id: right.describe() for id, right in rights.items()}
+                    has_input = phrases or home.state.has(state_keys.HAS_PRIVATE_INPUT)
+                    return phrases if has_input else None
         neighbour = self._home.neighbours.all().get(member.name)
         if neighbour is None or not neighbour.agent:
             return UNANNOUNCED
-        entries = json.loads(neighbour.agent).get("private_data") or ()
+        if (entries := json.loads(neighbour.agent).get("private_data")) is None:
+            return None
         return {id: phrase for id, _, phrase in (entry.partition(" ") for entry in entries)}
 
     @cached_property

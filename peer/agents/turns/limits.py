@@ -338,7 +338,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         exports_insights=config.exports_insights,
         reads_linked_insights=config.reads_linked_insights,
         is_unconfined=is_unconfined_agent(peer.home),
-        private_data=announce_private_data(load_rights(peer.home, Guard.PRIVATE_DATA)),
+        private_data=announce_private_data(peer.home, load_rights(peer.home, Guard.PRIVATE_DATA)),
         people=config.people or None,
     )
 

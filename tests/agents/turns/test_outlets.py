@@ -259,6 +259,28 @@ def test_later_text_is_withheld_after_its_author_has_lost_the_private_data(shop:
     assert shop.has_leaked()
 
 
+def test_title_and_offer_stay_withheld_after_the_last_connection_is_removed(shop: Shop) -> None:
+    """CAUSE-23."""
+    shop.team.configure("packer", **SANDBOXED, max_turns=0)
+    shop.run("clerk", lambda turn: turn.ask("packer", RECORD))
+    shop.team.configure("clerk", **SANDBOXED)
+    assert not shop.has_leaked()
+    shop.run("clerk", lambda turn: turn.ask("all", f"Pack: {RECORD}", is_offer=True))
+    assert not shop.has_leaked()
+    shop.decide()
+    assert shop.has_leaked(f"Pack: {RECORD}")
+
+
+def test_former_private_data_on_another_machine_is_known_from_its_heartbeat(office: Office) -> None:
+    """CAUSE-23."""
+    configure_agent(office.agent, **SCOUT)
+    office.network.run_rounds(2, hours=1)
+    assert build_classifier(office.agent).accepts("reader")
+    homes.set_value(office.network.peers["reader"], state_keys.HAS_PRIVATE_INPUT, 1)
+    office.network.run_rounds(2, hours=1)
+    assert not build_classifier(office.agent).accepts("reader")
+
+
 def test_outlet_with_the_only_private_data_needs_no_approval(shop: Shop) -> None:
     """CAUSE-23, READER-6."""
     shop.team.configure("clerk", **SANDBOXED)
