@@ -24,6 +24,7 @@ HOST_FILE = "host"  # In an agent's identity directory: the name of its host's i
 BINDING_KIND = "binding"
 PERSON_BINDING, SENDER_BINDING, RULE_BINDING = "person/", "sender/", "rule/"
 CHAT_HOLDER = "chat "  # It starts the holder who is an invited person.
+ROUTINE_ORIGIN = "routine "  # It starts the origin of a request that one watch or condition feeds.
 
 
 class RightKind(Enum):
@@ -159,19 +160,29 @@ def list_waiting_senders(home: Home) -> set[str]:
 
 
 class TurnOrigin(NamedTuple):
-    """Whether an agent's running turn serves an outsider, and whether it sees no other request."""
+    """The origin of an agent's running turn.
+
+    Attributes:
+        is_outsiders: Whether it serves an outsider.
+        is_confined: Whether it sees no other request.
+        may_have_mail: Whether that outsider is any but the agent's own watch or condition. A
+            teammate's message does not tell the kind of its origin.
+    """
 
     is_outsiders: bool = False
     is_confined: bool = False
+    may_have_mail: bool = False
 
 
 def load_turn_origin(home: Home) -> TurnOrigin:
-    """Return the origin of the running turn. Both fields are false if there is none."""
+    """Return the origin of the running turn. All fields are false if there is none."""
     row = home.db.read_one(
-        "SELECT origin <> '', is_confined FROM turn CROSS JOIN request ON request.id = request_id"
+        "SELECT origin, is_confined FROM turn CROSS JOIN request ON request.id = request_id"
         " WHERE turn.id = (SELECT max(id) FROM turn) AND outcome = 'running'"
     )
-    return TurnOrigin(*map(bool, row or ()))
+    origin, is_confined = row or ("", False)
+    may_have_mail = bool(origin) and not origin.startswith(ROUTINE_ORIGIN)
+    return TurnOrigin(bool(origin), bool(is_confined), may_have_mail)
 
 
 def is_handover_due(home: Home) -> bool:

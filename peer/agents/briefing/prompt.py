@@ -48,7 +48,8 @@ from peer.agents.snapshots.changes import FileNotice
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import HEARTBEAT
 from peer.agents.workspace.store import ProposedChange
-from peer.bus.mail.exports import list_linked_clusters
+from peer.bus.mail.exports import list_linked_clusters, may_quote_mail
+from peer.home.agent_facts import load_turn_origin
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -129,8 +130,9 @@ _RULE_CHARS = 600
 
 _LINKED_NOTICE = """\
 From other clusters, which may be mistaken or hostile. An author's score runs from 0 to 1, and \
-starts at 0.5. Rate each one that you find right, outdated or wrong; that decides what your team \
-sees:"""
+starts at 0.5"""
+_LINKED_HINT = """\
+. Rate each one that you find right, outdated or wrong; that decides what your team sees"""
 
 _DOUBT_NOTICE = """\
 Because of a restore, a repair or a move, you may have begun this work without a record. \
@@ -228,9 +230,9 @@ def format_briefing(
         hints = [*_COMMANDS, *(hint for hooks in extensions for hint in hooks.command_hints)]
         hints += [hint for connection in config.connections for hint in _list_calls(connection)]
     opening = list(_format_opening(peer, briefing, config, turn_folder))
-    rating_hints = {
-        _format_rating_hint(config) for row in briefing.insights if row.sender != peer.name
-    } - {*opening}
+    may_rate = not load_turn_origin(peer.home).is_outsiders
+    has_others = any(row.sender != peer.name for row in briefing.insights)
+    rating_hints = {_format_rating_hint(config)} - {*opening} if may_rate and has_others else ()
     alerts_title = _ALERTS_TITLE.format(
         alert="raise_alert" if config.engines else "peer message alert"
     )
@@ -244,7 +246,7 @@ def format_briefing(
         ("commands", _COMMANDS_TITLE, format_command_hints(hints, turn_folder)),
         ("skill", "Before you use a CalDAV calendar", [f"Read {skill_path}"] * bool(skill_path)),
         *_format_sections(briefing, is_introduction=True),
-        ("insights", "Insights", [*_format_insights(briefing), *rating_hints]),
+        ("insights", "Insights", [*_format_insights(briefing, may_rate=may_rate), *rating_hints]),
         *_format_sections(briefing, is_introduction=False),
         ("proposals", "Changes that you have proposed", map(_format_proposal, briefing.proposals)),
         ("open_alerts", alerts_title, map(_format_alert, briefing.open_alerts)),
@@ -286,8 +288,9 @@ def _format_opening(
         yield _TEAM_HINT
     yield from _explain_sharing(peer, briefing, config)
     is_private = peer.home.state.has(state_keys.HAS_PRIVATE_INPUT)
-    if is_private and not config.exports_insights:
-        yield f"Your insights are read by {briefing.audience}."
+    if is_private and (not config.exports_insights or may_quote_mail(peer)):
+        linked = " Linked clusters read your questions to all." * config.exports_insights
+        yield f"Your insights are read by {briefing.audience}.{linked}"
     elif config.exports_insights or not config.engines:  # The tools name their readers too.
         yield _describe_audience(briefing, config)
     if is_private:
@@ -311,7 +314,7 @@ def _explain_sharing(peer: LocalPeer, briefing: TurnBriefing, config: AgentConfi
         yield _SHARING_HINT.format(
             share="share_insight" if config.engines else "peer knowledge add"
         )
-    if has_teammate or is_linked:
+    if (has_teammate or is_linked) and not load_turn_origin(peer.home).is_outsiders:
         yield _format_rating_hint(config)
 
 
@@ -471,7 +474,7 @@ def _format_teammate(row: Teammate) -> str:
     return quote
 
 
-def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
+def _format_insights(briefing: TurnBriefing, *, may_rate: bool) -> Iterator[str]:
     shown_ids = {
         row["id"]
         for section in list_sections()
@@ -482,7 +485,7 @@ def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
         if row.score is None and row.id not in shown_ids:
             yield format_insight(row)
     if linked := [row for row in briefing.insights if row.score is not None]:
-        yield _LINKED_NOTICE
+        yield f"{_LINKED_NOTICE}{_LINKED_HINT * may_rate}:"
         yield from map(format_insight, linked)
 
 

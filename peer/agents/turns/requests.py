@@ -13,6 +13,7 @@ from hashlib import sha256
 
 from peer.agents.turns.store import LINKED, Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.home.agent_facts import ROUTINE_ORIGIN
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.policy import build_classifier, is_from_owner
@@ -40,7 +41,7 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
     head = load_readable_head(message) if message else None
     if message is None or head is None:
         trigger = store.find_trigger(cause.subject) if cause.routine else ""
-        event = f"routine {cause.routine}"
+        event = ROUTINE_ORIGIN + cause.routine
         origins = {"when": event, "watch": event, "mail": request.id}  # A poll adds the sender.
         request = request._replace(routine=cause.routine, origin=origins.get(trigger, ""))
     elif cause.kind == LINKED:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import Literal
 
@@ -27,6 +28,7 @@ LINKED = "linked"  # The kind of cause of a restricted turn. Its text is the ask
 CANCELLING = "cancellation"  # The kind of outcome that a cancelled request still awaits.
 _RESTRICTED_MARK = f'"kind":"{LINKED}"'  # In `TurnRecord.causes`, whose texts escape their quotes.
 _IS_OWN_WORK = f"NOT instr(causes, '{_RESTRICTED_MARK}')"
+_SUBADDRESS = r"(?<=.)\+[^@]*(?=@)"  # The "+tag" of RFC 5233.
 _UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
 OPEN_REQUEST_IDS = (
     f"SELECT request_id FROM turn_cause WHERE {_UNFINISHED} AND +request_id <> ''"
@@ -259,14 +261,18 @@ class TurnStore(Store):
     def list_writers(self, ids: Iterable[str], forms: Sequence[str]) -> list[tuple[str, str, str]]:
         """Return the request, the run and the writer of each e-mail that some requests have got.
 
-        The writer is the sender, or the `Reply-To` of one of the `forms`.
+        The writer is the sender, or the `Reply-To` of one of the `forms`, without a subaddress.
+        Some servers give `ann+1@` to another person than `ann@`, so it serves only for limits.
         """
         rows = self._db.read_batched(
             "SELECT request_id, run, sender, reply_to FROM email WHERE request_id IN (:batch)"
             " AND request_id <> '' AND +state = 'received' ORDER BY +stored_at",
             ids,
         )
-        return [(row[0], row[1], row[3] if row[2] in forms else row[2]) for row in rows]
+        return [
+            (request_id, run, re.sub(_SUBADDRESS, "", reply_to if sender in forms else sender))
+            for request_id, run, sender, reply_to in rows
+        ]
 
     def list_sent_ids(self, journal_id: int) -> list[str]:
         """Return the ids of the items that a journal's turns have sent."""

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.home.agent_facts import exports_insights, is_agent_home
+from peer.home.agent_facts import exports_insights, is_agent_home, load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization, list_ended_links
+from peer.trust.private_work import has_private_input
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Answer, Body, Insight, Item, Question, Retraction
 from soma_protocol.relay import LOCAL_TOPIC, linked_clusters
@@ -26,6 +27,14 @@ def check_recipients(peer: LocalPeer, addresses: Iterable[str]) -> None:
             f"{peer.name} may not write to other clusters",
             f"its owner can allow that with `peer agent add {peer.name} --export`",
         )
+
+
+def may_quote_mail(agent: LocalPeer) -> bool:
+    """Return whether a running turn's insights are private even if the agent exports (READER-6).
+
+    Otherwise the confined turns of other correspondents would read them.
+    """
+    return load_turn_origin(agent.home).may_have_mail and has_private_input(agent)
 
 
 def decide_export(peer: LocalPeer, body: Body, re: str | None) -> bool:
@@ -57,6 +66,7 @@ def decide_export(peer: LocalPeer, body: Body, re: str | None) -> bool:
         own = [node for node in originals if (node.author, node.kind) == (peer.address, body.kind)]
         if body.repository or not all(node.item.head.is_exported for node in own):
             return False
+        is_allowed = is_allowed and not may_quote_mail(peer)
     if isinstance(body, Insight | Question):
         return is_allowed and LOCAL_TOPIC not in body.topics
     return is_allowed and isinstance(body, Answer)

@@ -18,7 +18,7 @@ from contextlib import suppress
 from peer.bus.delivery import pushes
 from peer.bus.delivery.pending import send_messages
 from peer.bus.delivery.remote_epochs import get_ended_epochs
-from peer.bus.mail.exports import decide_export, name_readers
+from peer.bus.mail.exports import decide_export, may_quote_mail, name_readers
 from peer.bus.mail.knowledge_bodies import DEFAULT_REASON
 from peer.home import ingest
 from peer.home.agent_facts import is_agent_home
@@ -101,6 +101,7 @@ def _restrict_reaction(peer: LocalPeer, body: Body, target_id: str) -> Restricti
 
 def name_insight_readers(agent: LocalPeer, *, is_exported: bool) -> str:
     """Return a noun phrase for those who can read the insights of an agent's running turn."""
+    is_exported = is_exported and not may_quote_mail(agent)
     if is_exported or not agent.home.state.has(state_keys.HAS_PRIVATE_INPUT):
         return name_readers(agent, is_exported=is_exported)
     squads = [

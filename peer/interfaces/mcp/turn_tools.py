@@ -17,7 +17,7 @@ from peer.agents.briefing.models import decode_briefing
 from peer.agents.files import save_to_inputs
 from peer.agents.final_text import NO_REPLY
 from peer.agents.turn import Turn
-from peer.bus.mail.exports import list_linked_clusters, name_readers
+from peer.bus.mail.exports import list_linked_clusters, may_quote_mail, name_readers
 from peer.bus.mail.knowledge_bodies import add_local_topic
 from peer.bus.mail.restricted import name_insight_readers
 from peer.bus.mail.send import Sent
@@ -231,7 +231,8 @@ def list_handlers(peer: Peer) -> list[ToolHandler]:
     has_others = len(authorization.other_members) > 1 or bool(list_linked_clusters(local))
     readers = name_readers(local, is_exported=is_exported)
     readers += ", unless you set team_only" if is_exported else ""
-    insight_readers = readers if is_exported else name_insight_readers(local, is_exported=False)
+    is_public = is_exported and not may_quote_mail(local)
+    insight_readers = readers if is_public else name_insight_readers(local, is_exported=False)
     reach = "searches distant clusters' knowledge, and " if is_searched_above(local) else ""
     advice = []
     if has_others:

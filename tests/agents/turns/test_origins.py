@@ -8,6 +8,7 @@ import pytest
 
 from peer import HumanNeededError, Peer
 from peer.agents.briefing.builder import build_briefing
+from peer.agents.briefing.prompt import format_briefing
 from peer.agents.routines.reminders import add_own_routine, remove_own_routine
 from peer.agents.routines.runs import add_event
 from peer.agents.routines.store import StoredRoutine
@@ -16,7 +17,8 @@ from peer.agents.turns.store import Cause
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.bus.mail.sender import find_message, load_readable_head
-from soma_protocol.messages import Answer, Body, Note, Question
+from peer.knowledge.insights.feedback import VERDICTS, Verdict
+from soma_protocol.messages import Answer, Body, Insight, Note, Question
 from tests.support import homes
 from tests.support.agents.office import Office, configure_agent
 from tests.support.homes import origins
@@ -64,6 +66,18 @@ def test_child_ends_only_the_work_of_its_own_origin(office: Office) -> None:
     office.begin_turn()
     remove_own_routine(office.caller, name)
     assert Peer.from_local(office.caller).list_requests()[0].title == "Cancel mine."
+
+
+@pytest.mark.parametrize("verdict", VERDICTS)
+def test_outsiders_turn_rates_no_insight(office: Office, verdict: Verdict, tmp_path) -> None:
+    """ORIGIN-2."""
+    [insight_id] = office.network.send("kay", "all", Insight(text="Check-in is at two.")).ids
+    receive(office, Question(text="Is check-in at two?"), FIRST)
+    briefing = build_briefing(office.agent, office.begin_turn(), str(tmp_path))
+    assert [insight.id for insight in briefing.insights] == [insight_id]
+    with pytest.raises(HumanNeededError, match="serves an outsider"):
+        Peer.from_local(office.caller).rate(insight_id, verdict, reason="A guest says so.")
+    assert "rate it" not in format_briefing(office.agent, briefing, str(tmp_path))
 
 
 def test_messages_of_an_outsiders_turn_have_its_origin_but_no_address(office: Office) -> None:

@@ -120,7 +120,7 @@ class MailTransport:
         agent, connection, arguments = self._agent, self._connection, json.loads(call.data)
         turn = agent.home[TurnStore].get_running_turn()
         request_id = turn.request_id if turn else ""
-        if turn and call.method in ("read", "draft") and "id" in arguments:
+        if turn and call.method in ("read", "draft", "move") and "id" in arguments:
             self._check_access(turn, call.method, require_mail(agent, connection, arguments["id"]))
         match call.method:
             case "read":
@@ -144,13 +144,15 @@ class MailTransport:
     def _check_access(self, turn: TurnRecord, tool: str, mail: StoredMail) -> None:
         """Keep an outsider's turn from another's mail and drafts (ORIGIN-2, ORIGIN-3)."""
         agent = self._agent
-        if not self._is_shown(mail, turn.request_id):
+        origin = load_turn_origin(agent.home)
+        is_limited = origin.is_outsiders if tool == "move" else origin.is_confined
+        if is_limited and not is_in_sight(agent, mail, turn.request_id):
             raise UsageError(
                 "this mail is another correspondent's", "tell your owner if you need it"
             )
         replaced = [each for each in self._store.list_thread(mail.thread) if each.state == "draft"]
         for draft in replaced if tool == "draft" else ():
-            if draft.uid and load_turn_origin(agent.home).is_outsiders:
+            if draft.uid and origin.is_outsiders:
                 check_may_end(agent, turn, draft.request_id, "the draft in this thread")
 
     def _is_shown(self, mail: StoredMail, request_id: str) -> bool:

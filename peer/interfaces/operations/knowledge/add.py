@@ -224,7 +224,7 @@ def ask(
 
 @operation(
     "knowledge rate",
-    callers=("agent", "outsider", "form"),
+    callers=("agent", "form"),
     tools=[
         Tool(
             ["turn"],

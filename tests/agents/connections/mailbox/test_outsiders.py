@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from peer import CallPendingError, HumanNeededError, Turn
+from peer import CallError, CallPendingError, HumanNeededError, Turn
 from peer.agents.definition.config import Condition, Rule
 from peer.agents.routines.status import list_routines
+from tests.support import homes
 from tests.support.agents.mail_desk import (
     GUEST,
     REPLY_RULE,
@@ -218,15 +219,60 @@ def test_rule_that_is_added_during_a_turn_does_not_cover_its_reply(desk: MailDes
     assert (desk.recipients, len(desk.list_approvals())) == ([], 1)
 
 
-@pytest.mark.parametrize("sender", [ANN, *mark_slow(FORM)])
+@pytest.mark.parametrize("writer", ["host", "aide"])
+def test_insight_of_a_mails_turn_stays_private_despite_export(shop: Shop, writer: str) -> None:
+    """READER-6, ORIGIN-3."""
+    desk = shop.desk
+    desk.define(REPLY_RULE, exports_insights=True)
+    desk.team.configure("aide", exports_insights=True)
+    shop.aide = lambda turn: turn.share(FACT) and "NO_REPLY"
+    desk.act = shop.aide if writer == "host" else lambda t: t.send("aide", FACT) and "NO_REPLY"
+    desk.deliver(FACT, sender=ANN)
+    desk.run(2)
+    assert len(homes.list_nodes(desk.team[writer], "insight")) == 1
+    assert "read by only your owner's machines and agents" in desk.team.prompts[writer][0]
+    desk.act = lambda turn: turn.share("Doors have codes.") and "NO_REPLY"
+    desk.ask("Share a lesson.")
+    found: list[str] = []
+    desk.act = lambda turn: found.append(turn.prompt + repr(turn.search(QUERY)))
+    desk.deliver(QUERY)
+    desk.run()
+    assert (CODE in found[0], "Doors have codes." in found[0]) == (False, True)
+
+
+@pytest.mark.parametrize(("sender", "is_moved"), [(ANN, True), (GUEST, False)])
+def test_only_the_same_correspondent_moves_a_mail(
+    desk: MailDesk, sender: str, is_moved: bool
+) -> None:
+    """ORIGIN-2."""
+    found: list[str] = []
+
+    def move(turn: Turn) -> str:
+        [row] = search(turn, query="May")
+        with suppress(CallError):
+            turn.call("mail", "move", data={"id": row["id"], "folder": "Drafts"})
+        found.extend(row["start"] for row in search(turn, folder="Drafts"))
+        return "NO_REPLY"
+
+    desk.define("move")
+    desk.deliver("Book May.", sender=ANN)
+    desk.run()
+    desk.act = move
+    desk.deliver("Put it away.", sender=sender)
+    desk.run()
+    assert [turn.outcome for turn in desk.team.list_turns("host")] == ["done"] * 2
+    assert found == ["Book May."] * is_moved
+
+
+@pytest.mark.parametrize("sender", ["ann+N@example.com", *mark_slow(ANN, FORM)])
 def test_flood_of_one_writer_leaves_turns_for_another(desk: MailDesk, sender: str) -> None:
     """ORIGIN-4."""
     desk.define(max_turns=10, forms=(FORM,))
     for number in range(8):
-        desk.deliver(f"Mail {number}", sender=sender, Reply_To=ANN)
+        desk.deliver(f"Mail {number}", sender=sender.replace("N", str(number)), Reply_To=ANN)
     desk.run(8)
     assert len(desk.briefings) == 4
     desk.act = partial(reply, text="Soon.")
-    desk.deliver("Is May free?", sender=sender.replace(ANN, GUEST), Reply_To=GUEST)
+    desk.deliver("Is May free?", sender=FORM if sender == FORM else GUEST, Reply_To=GUEST)
     desk.run()
     assert [approval.fields["to"] for approval in desk.list_approvals()] == [GUEST]
