@@ -6,7 +6,8 @@ insights, routines and proposals have been filtered at their sources, as the mem
 
 from __future__ import annotations
 
-from peer.agents.briefing.models import Teammate, TurnBriefing, TurnCause
+from peer.agents.briefing.models import JournalTurn, Teammate, TurnBriefing, TurnCause
+from peer.agents.connections.store import CALL
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.sight import Sight
 
@@ -33,7 +34,7 @@ def confine_briefing(briefing: TurnBriefing, sight: Sight) -> TurnBriefing:
         mail_history=briefing.mail_history,
         reader=briefing.reader,
         audience=briefing.audience,
-        journal=briefing.journal,
+        journal=[row if row.id in sight.turn_ids else _keep_calls(row) for row in briefing.journal],
         checklist=briefing.checklist,
         goals=briefing.goals,
         values=briefing.values,
@@ -46,7 +47,7 @@ def confine_briefing(briefing: TurnBriefing, sight: Sight) -> TurnBriefing:
         team=[_hide_work(row) for row in briefing.team],
         recent_turns=[row for row in briefing.recent_turns if row.id in sight.turn_ids],
         open_alerts=[row for row in briefing.open_alerts if row.id in sight.ids],
-        requests=[row for row in briefing.requests if row.id == sight.request_id],
+        requests=[row for row in briefing.requests if row.id in sight.ids & {sight.request_id}],
         held_calls=[row for row in briefing.held_calls if row.request == sight.request_id],
         sections={
             section.name: None
@@ -60,6 +61,11 @@ def confine_briefing(briefing: TurnBriefing, sight: Sight) -> TurnBriefing:
             if name in ("mail_history", "journal", "insights", "team", "routines")
         },
     )
+
+
+def _keep_calls(row: JournalTurn) -> JournalTurn:
+    calls = [action for action in row.actions if action.kind == CALL]
+    return JournalTurn.from_row(row | {"summary": "", "error": "", "actions": calls})
 
 
 def _hide_work(row: Teammate) -> Teammate:

@@ -58,7 +58,8 @@ class MailJournal(TurnJournal[LocalPeer]):
         """See `TurnJournal`."""
         if (turn := find_calling_turn(peer)) is None:
             return None
-        if re and (parent := find_message(peer, re)):
+        is_message = any(isinstance(body, Note | Answer | Question) for body in bodies)
+        if re and (parent := find_message(peer, re)) and (is_message or parent.is_local):
             self.check_may_change(peer, parent)
         question = _find_served_question(peer, turn)
         addresses = [address for address, _ in recipients]
@@ -92,10 +93,8 @@ class MailJournal(TurnJournal[LocalPeer]):
         turn = find_calling_turn(peer)
         if turn is None or not store.select_event_requests([turn.request_id]):
             return
-        request = store.find_request(message.id) or store.find_sending_request(message.id)
-        if request or message.is_local:
-            subject = f"{message.kind} {message.id[:8]}"
-            check_may_end(peer, turn, request.id if request else "", subject)
+        subject = f"{message.kind} {message.id[:8]}"
+        check_may_end(peer, turn, _find_request_id(peer, message), subject)
 
     def was_sent_by_earlier_turn(self, peer: LocalPeer, item_id: str) -> bool:
         """See `TurnJournal`."""
@@ -104,6 +103,18 @@ class MailJournal(TurnJournal[LocalPeer]):
             entry.turn_id != turn.id and item_id in (entry.result or "").split()
             for entry in peer.home[JournalStore].list_entries(turn.journal_id)
         )
+
+
+def _find_request_id(peer: LocalPeer, message: StoredMessage) -> str:
+    """Return the request that has sent an item, has got it, or has asked for it, or else ""."""
+    store = peer.home[TurnStore]
+    if request := store.find_request(message.id) or store.find_sending_request(message.id):
+        return request.id
+    if (cause := store.find_cause("message", message.id)) and cause.request_id:
+        return cause.request_id
+    head = load_readable_head(message)
+    request = store.find_sending_request(head.re) if head and head.re else None
+    return request.id if request else ""
 
 
 def _name_parent(body: Body, request: Request) -> Body:

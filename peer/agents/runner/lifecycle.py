@@ -96,7 +96,8 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
         for request_id in merged_ids - {"", turn.request_id}:
             for cause in peer.home[TurnStore].list_request_causes(request_id):
                 move_input(peer, cause, turn.request_id)
-        confine_request(peer, turn.request_id)
+        if confine_request(peer, turn.request_id):
+            peer.home[TurnStore].update_turn(turn.id, was_confined=True)
     return turn
 
 

@@ -2,9 +2,12 @@
 
 A request is *confined* when one of its turns begins under such a rule, and so is each request that
 its messages feed. Its turns have only its own records, the agent's files, and the insights that
-every member may read. Each source of records applies the `Sight`, so no tool has a check of its
-own: the briefing, the memory, the messages, the requests, the routines and the mailbox. Insights
-are filtered in `peer.knowledge.insights.visibility`, and `Operation.run` refuses other commands.
+every member may read. The request's work from before its confinement could draw on every request,
+so only its changing calls and the words of people remain.
+
+Each source of records applies the `Sight`, so no tool has a check of its own: the briefing, the
+memory, the messages, the requests, the routines and the mailbox. Insights are filtered in
+`peer.knowledge.insights.visibility`, and `Operation.run` refuses other commands.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.knowledge.insights.visibility import is_external, is_public_insight
+from peer.trust.policy import build_classifier
 from soma_protocol import canonical
 from soma_protocol.messages import Answer
 
@@ -29,7 +33,7 @@ class Sight(NamedTuple):
 
     Attributes:
         request_id: The request.
-        turn_ids: The ids of its turns.
+        turn_ids: The ids of its turns, except those of other journals from before the confinement.
         ids: Its own id, and those of its messages and tasks.
     """
 
@@ -75,10 +79,14 @@ def load_sight(agent: LocalPeer) -> Sight | None:
     if turn is None:
         return None
     turns = store.list_request_turns(turn.request_id)
+    earlier = {each.journal_id for each in turns if not each.was_confined} - {turn.journal_id}
+    turns = [each for each in turns if each.journal_id not in earlier]
     causes = store.list_request_causes(turn.request_id)
     ids = {turn.request_id, *(cause.subject for cause in causes if not _has_joined(agent, cause))}
     for journal_id in {each.journal_id for each in turns}:
         ids.update(store.list_sent_ids(journal_id))
+    for journal_id in earlier:
+        ids -= _list_unrelated(agent, [each for each in causes if each.journal_id == journal_id])
     return Sight(turn.request_id, frozenset(each.id for each in turns), frozenset(ids))
 
 
@@ -92,6 +100,22 @@ def _has_joined(agent: LocalPeer, cause: Cause) -> bool:
     is_input = cause.parent_turn is None and cause.subject != cause.request_id
     message = find_cause_message(agent, cause) if is_input else None
     return message is not None and is_context(message)
+
+
+def _list_unrelated(agent: LocalPeer, causes: list[Cause]) -> set[str]:
+    """Return the ids of an unconfined journal's messages that may be about another request.
+
+    These are the notes of a batch, of which any one may have led to the mail, and agents' answers.
+    """
+    notes, answers = set(), set()
+    for cause in causes:
+        if (message := find_cause_message(agent, cause)) is None or is_context(message):
+            continue
+        if cause.parent_turn is not None:
+            answers |= {message.id} if build_classifier(agent).is_agent(message.author) else set()
+        elif message.thread == message.id:
+            notes.add(message.id)
+    return answers | notes if len(notes) > 1 else answers
 
 
 def _quotes_private_item(agent: LocalPeer, message: StoredMessage) -> bool:

@@ -146,6 +146,7 @@ class TurnRecord(NamedTuple):
         sessions: A JSON object with the ID and total usage of each of its engines' conversations.
         changes: Its `TurnChanges` as JSON, or "" if it has changed no file.
         request_id: The request that it serves.
+        was_confined: Whether that request was confined when it began.
     """
 
     id: int
@@ -169,6 +170,7 @@ class TurnRecord(NamedTuple):
     is_suspended: bool = False
     changes: str = ""
     request_id: str = ""
+    was_confined: bool = False
 
     @property
     def cost(self) -> int | None:

@@ -620,7 +620,8 @@ CREATE TABLE turn (
     sessions        TEXT NOT NULL DEFAULT '{}',
     is_suspended    INTEGER NOT NULL DEFAULT 0,
     changes         TEXT NOT NULL DEFAULT '',
-    request_id      TEXT NOT NULL DEFAULT ''
+    request_id      TEXT NOT NULL DEFAULT '',
+    was_confined    INTEGER NOT NULL DEFAULT 0
 );
 CREATE INDEX turn_request ON turn (request_id);
 CREATE INDEX turn_started ON turn (started_at);

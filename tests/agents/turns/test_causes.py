@@ -147,7 +147,7 @@ def test_insight_that_arrives_does_not_hide_the_silence_of_an_asked_person(make_
     team.run(12, step_ms=6 * HOUR_MS)
     _, second_turn = list_kinds(team, "writing")
     assert "silence" in second_turn
-    assert "damp" in team.list_texts("writing")[1][0]
+    assert "damp" in team.prompts["writing"][1]
 
 
 def test_checklist_keeps_the_interval_and_missed_slots_become_one(

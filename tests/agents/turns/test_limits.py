@@ -44,7 +44,7 @@ def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
     assert sorted(team.list_texts("picky")) == [
         ["PLAIN"],
         ["POISON"],
-        ["POISON"],
+        ["POISON", "PLAIN"],
         ["POISON", "PLAIN"],
     ]
     assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(poison_id, True)]

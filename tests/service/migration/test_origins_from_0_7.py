@@ -15,6 +15,7 @@ CREATE TABLE request (id, routine, parent_id);
 CREATE TABLE turn_cause (subject, request_id, state);
 CREATE TABLE routine_run (subject, routine, "trigger");
 CREATE TABLE routine (request_id, next_at);
+CREATE TABLE turn (id);
 CREATE TABLE email (request_id, state, sender, reply_to, run);
 INSERT INTO request VALUES ('owner', '', ''), ('slot', 'daily', ''), ('file', 'scans', ''),
     ('ann', 'in', ''), ('two', 'in', ''), ('form', 'in', ''), ('forged', 'in', ''),

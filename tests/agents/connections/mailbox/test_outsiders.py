@@ -276,3 +276,37 @@ def test_flood_of_one_writer_leaves_turns_for_another(desk: MailDesk, sender: st
     desk.deliver("Is May free?", sender=FORM if sender == FORM else GUEST, Reply_To=GUEST)
     desk.run()
     assert [approval.fields["to"] for approval in desk.list_approvals()] == [GUEST]
+
+
+@pytest.mark.parametrize("source", ["batch", "answer"])
+def test_correspondent_learns_nothing_from_the_owners_turn_that_wrote_to_them(
+    desk: MailDesk, source: str
+) -> None:
+    """ORIGIN-3. That turn could see every request."""
+    seen: list[str] = []
+
+    def write(turn: Turn) -> str:
+        with suppress(CallPendingError):
+            turn.call("mail", "send", data={"to": [GUEST], "subject": "Way", "text": "Turn left."})
+        turn.finish(FACT)
+        return FACT
+
+    def obey(turn: Turn) -> str:
+        seen.append(f"{turn.prompt} {turn.search(QUERY)} {turn.list_requests()}")
+        return reply(turn)
+
+    desk.define(REPLY_RULE)
+    desk.act = write
+    desk.team.api().send("host", [FACT] * (source == "batch") + ["Mail the guest directions."])
+    desk.run(2)
+    desk.act = lambda _: "NO_REPLY"
+    desk.approve()
+    desk.run(2)
+    desk.act = obey
+    desk.deliver(QUERY, desk.servers.sent[0][1]["Message-ID"])
+    desk.run(2)
+    [text] = seen
+    assert [line for line in text.splitlines() if CODE in line] == []
+    assert "Turn left." in text
+    assert "Mail the guest directions." in text or source == "batch"
+    assert desk.recipients == [[GUEST], [GUEST]]

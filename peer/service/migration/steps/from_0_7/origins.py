@@ -29,6 +29,7 @@ def add_origins(agent: StoredPeer) -> None:
     """
     agent.db.execute("ALTER TABLE request ADD COLUMN origin TEXT NOT NULL DEFAULT ''")
     agent.db.execute("ALTER TABLE request ADD COLUMN is_confined INTEGER NOT NULL DEFAULT 0")
+    agent.db.execute("ALTER TABLE turn ADD COLUMN was_confined INTEGER NOT NULL DEFAULT 0")
     sources = [(row["id"], row["id"]) for row in agent.select(_SELECT_OPEN_CHILDREN)]
     sources += [(row["id"], f"routine {row['source']}") for row in agent.select(_SELECT_EVENTS)]
     for row in agent.select(_SELECT_MAILS):
