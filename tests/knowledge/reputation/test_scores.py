@@ -256,9 +256,8 @@ def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     network.clock.advance(2 * HOUR_MS)
     network.send("scout", "core", Question(text="what conducts?", topics=("metal",)))
     network.run_rounds(2)
-    assert [message["body"]["text"][:15] for message in list_replies(network, "scout")] == [
-        "copper conducts"
-    ]
+    [match] = list_replies(network, "scout")
+    assert match["body"]["text"].startswith("Possibly related: copper conducts")
 
 
 # Direct answers
