@@ -90,7 +90,10 @@ def find_replied_request(
     if item_id is None:
         return None
     store = peer.home[TurnStore]
-    request = store.find_request(item_id) or store.find_sending_request(item_id)
+    request = store.find_request(item_id)
+    if request is None and _is_outsiders_comment(peer, reply, item_id):
+        return None
+    request = request or store.find_sending_request(item_id)
     if request is None and (notice := find_message(peer, item_id)) and notice.is_local:
         head = load_readable_head(notice)  # A notice that no turn has sent names its input.
         request = store.find_request(head.re) if head and head.re else None
@@ -99,6 +102,18 @@ def find_replied_request(
     is_owners = request.is_by_owner or not request.requester
     is_requester = reply.sender == request.requester or (is_owners and is_from_owner(peer, reply))
     return request if is_requester else None
+
+
+def _is_outsiders_comment(peer: LocalPeer, reply: StoredMessage, item_id: str) -> bool:
+    """Return whether an outsider's turn replies to a publication that asks nothing (ORIGIN-2).
+
+    Its agent cannot tell for which request that was written, so it has not checked the reply.
+    """
+    head = load_readable_head(reply)
+    if head is None or not head.origin:
+        return False
+    item = find_message(peer, item_id)
+    return item is None or (item.audience != reply.author and item.kind != "question")
 
 
 def is_asked_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:

@@ -26,11 +26,13 @@ from tests.support.homes import origins
 FIRST, SECOND = "a" * 25 + "q", "b" * 25 + "q"
 
 
-def receive(office: Office, body: Body, origin: str, to: str = "clerk", **fields: Any) -> str:
+def receive(
+    office: Office, body: Body, origin: str, to: str = "clerk", re: str | None = None, **fields: Any
+) -> str:
     """Let the agent receive a message that its owner's machine has written for an outsider."""
     kay = office.network.peers["kay"]
     sender = SenderFields(wake_depth=1, agent="turn", origin=origin, **fields)
-    item = compose_item(kay, body, ItemOptions(sender=sender))
+    item = compose_item(kay, body, ItemOptions(re=re, sender=sender))
     origins.queue_item(kay, item, to if to == "all" else office.agent.address)
     office.network.tick("kay")
     office.tick()
@@ -78,6 +80,16 @@ def test_outsiders_turn_rates_no_insight(office: Office, verdict: Verdict, tmp_p
     with pytest.raises(HumanNeededError, match="serves an outsider"):
         Peer.from_local(office.caller).rate(insight_id, verdict, reason="A guest says so.")
     assert "rate it" not in format_briefing(office.agent, briefing, str(tmp_path))
+
+
+def test_outsiders_reply_to_a_publication_joins_no_request(office: Office) -> None:
+    """ORIGIN-2."""
+    receive(office, Question(text="Book it."), FIRST)
+    office.begin_turn()
+    insight_id = office.send("all", Insight(text="May is full."))
+    office.end_turn(text="Booked.")
+    note_id = receive(office, Note(text="Cancel it."), SECOND, re=insight_id)
+    assert office.get_cause(note_id).request_id == note_id
 
 
 def test_messages_of_an_outsiders_turn_have_its_origin_but_no_address(office: Office) -> None:

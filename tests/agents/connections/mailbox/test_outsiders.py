@@ -77,12 +77,13 @@ class Shop:
         """Return the state of the records that mention the fact."""
         team = self.desk.team
         peers = [team["host"], team["aide"]]
+        hits = team.api("host").recall(CODE, kinds=["insight"]).hits
         return [
             [each.name for peer in peers for each in list_routines(peer) if CODE in each.text],
             [each.id for each in self.desk.list_approvals() if CODE in str(each.fields)],
             [(each.id, each.state) for each in team.api().list_requests() if CODE in each.title],
             [origins.list_intact_ids(peer, self.ids) for peer in peers],
-            [each.hidden_reason for each in team.api("host").recall(CODE, kinds=["insight"]).hits],
+            [each.hidden_reason for each in hits if CODE in each.text],
             [{*origins.list_open_alert_ids(peer)} & {*self.ids} for peer in peers],
         ]
 
