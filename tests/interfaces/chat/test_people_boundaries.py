@@ -12,7 +12,7 @@ from peer.bus.mail.approvals import build_decision
 from peer.bus.mail.send import send_items
 from peer.home.storage import state_keys
 from peer.interfaces.chat.invitations import remove_person
-from peer.trust.approvals.decisions import list_pending
+from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Note
@@ -174,7 +174,7 @@ def test_insight_of_a_turn_is_not_sent_as_a_second_answer(
     assert list(map(len, answers)) == answer_counts
 
 
-def test_member_that_takes_a_colleagues_name_gets_their_rights_only_after_the_removal(
+def test_member_that_takes_a_colleagues_name_gets_their_rights_only_after_removal_and_approval(
     open_office,
 ) -> None:
     """PEOPLE-8."""
@@ -198,6 +198,9 @@ def test_member_that_takes_a_colleagues_name_gets_their_rights_only_after_the_re
         assert any("denied by the owner" in text for text in manager.texts)
 
         remove_person(office.reader, "manager")
+        office.run()
+        [approval] = list_pending(office.shop.host)
+        decide(office.shop.host, approval, approve=True)
         machine("send", "clerk", "Refund 6", "--kind", "question")
         office.run()
         assert [each["fields"]["amount"] for each in machine("approve", "--json").json] == [6]
