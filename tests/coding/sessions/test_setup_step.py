@@ -40,7 +40,7 @@ def set_up_at_terminal(machine: PeerCli, *answers: bool | None, code: int = 0) -
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("click.confirm", confirm)
-        for module in ("confirmation", "commands.setup"):
+        for module in ("prompts", "commands.setup"):
             patch.setattr(f"peer.interfaces.cli.{module}.is_terminal", Mock(return_value=True))
         result = machine("setup", "--no-passphrase", "--json", code=code).json
     assert not remaining

@@ -314,7 +314,7 @@ def test_work_that_is_under_way_is_refused(make_team) -> None:
     team = make_team(planner=lambda turn: None, writer=lambda turn: None)
     add_internal_task(team[OWNER], "Count the unpaid invoices of March")
     team.run(2)
-    assert isinstance(add(team, "Count March's unpaid invoices"), UsageError)
+    assert isinstance(add(team, "count the unpaid invoices of March."), UsageError)
     assert list_tasks(team) == []
 
 

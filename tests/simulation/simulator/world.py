@@ -341,9 +341,12 @@ class World:
 
         Args:
             instance: The sending peer.
-            to: The recipients' names or addresses, or "all".
+            to: The recipients' names or addresses, or "all". Bridges are left out, because they
+                read no messages.
             body: The content of the message.
         """
+        if not (to := [address for address in to if not self._is_bridge(address)]):
+            return
         rng = self.make_rng("parcel", instance.name, self.now_ms)
         files = []
         if rng.roll_permille(ATTACHMENT_PERMILLE):
@@ -356,6 +359,10 @@ class World:
                 checker.on_sent(instance, sent)
 
         self.run_observed(instance, "send", send)
+
+    def _is_bridge(self, address: str) -> bool:
+        name, _, cluster = address.partition("@")
+        return name in self.plan.scenario.list_bridges(cluster or self.cluster)
 
     def run_observed(
         self, instance: Instance, operation: str, action: Callable[[], object]
