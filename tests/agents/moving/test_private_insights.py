@@ -16,7 +16,7 @@ FACT = "Parcels for Ann need the door code 4471."
 
 def count_hits(machine: Machine) -> int:
     machine("tick")
-    return machine("knowledge", "search", "door code", "--kind", "insight").stdout.count("4471")
+    return machine("knowledge", "search", "door code", "--kind", "insight").stdout.count(FACT)
 
 
 def ask_about_parcels(machine: Machine, name: str) -> str:
@@ -55,3 +55,4 @@ def test_insight_survives_a_move_and_a_removal_and_reaches_no_guest(shop: Shop) 
     shop.laptop("tick")
     assert (count_hits(desk), count_hits(guest)) == (1, 0)
     assert "4471" not in guest("knowledge", "feed").stdout
+    assert "4471" not in guest("knowledge", "search", "gate").stdout

@@ -186,7 +186,7 @@ def check_kills(cli: PeerCli, monkeypatch: pytest.MonkeyPatch, stride: int) -> N
     monkeypatch.setattr(SystemClock, "wall_ms", lambda self: now_ms)
     monkeypatch.setattr(SystemEntropy, "random_bytes", lambda self, count: bytes(count))
     original = cli.base.with_name("original")
-    shutil.copytree(cli.base, original)
+    shutil.copytree(cli.base, original, symlinks=True)
 
     def read_result() -> dict[str, object]:
         migrate_home(str(cli.home))
@@ -200,7 +200,7 @@ def check_kills(cli: PeerCli, monkeypatch: pytest.MonkeyPatch, stride: int) -> N
     expected = read_result()
     for step in itertools.count(0, stride):
         shutil.rmtree(cli.base)
-        shutil.copytree(original, cli.base)
+        shutil.copytree(original, cli.base, symlinks=True)
         child = get_context("fork").Process(
             target=_migrate_until_killed, args=(str(cli.home), step)
         )
