@@ -11,15 +11,11 @@ from peer.agents.connections.store import OPEN_STATES, THE_OWNER, CallStore, Sto
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 
-# These replies object to a call's arguments. The error of a tool has no status.
-_INVALID = (0, HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY)
-
 
 def is_open_failure(agent: LocalPeer, call: StoredCall) -> bool:
     """Return whether a call has failed, or may have, and is not replaced.
 
-    The same call replaces it. One with the same target may be another customer's refund, and
-    counts only as the repair of an invalid call that no person has approved.
+    Only the same call replaces it. One with the same target may be another customer's refund.
 
     Args:
         agent: The agent, or a copy of it.
@@ -42,20 +38,13 @@ def is_open_failure(agent: LocalPeer, call: StoredCall) -> bool:
         later.outcome == "done" or _was_approved(later)
         for later in calls
         if later.entry_id > call.entry_id
-        if call.is_identical(later.call)
-        or call.is_identical(later.original)
-        or _repairs(later, call)
+        if call.is_identical(later.call) or call.is_identical(later.original)
     )
 
 
 def concerns_owner(call: StoredCall) -> bool:
     """Return whether a call's failure needs the owner even if an answer has listed it."""
     return call.is_in_doubt or _was_approved(call)
-
-
-def _repairs(later: StoredCall, call: StoredCall) -> bool:
-    new, old = ((each.connection, each.method, each.path.split("?")[0]) for each in (later, call))
-    return new == old and call.status in _INVALID and not concerns_owner(call)
 
 
 def _was_approved(call: StoredCall) -> bool:

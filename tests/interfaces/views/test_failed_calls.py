@@ -73,9 +73,9 @@ def test_refusal_needs_attention_on_each_machine_until_it_is_read_on_one(
 
 @pytest.mark.parametrize(
     ("status", "next_call", "count"),
-    [(402, "", 1), (429, "", 1), (402, "order=2", 1), (402, REFUND.data, 0), (422, "order=2", 0)],
+    [(402, "", 1), (429, "", 1), (402, "order=2", 1), (402, REFUND.data, 0), (422, "order=2", 1)],
 )
-def test_silent_turns_refused_call_under_a_rule_needs_attention_unless_it_is_repaired(
+def test_silent_turns_refused_call_under_a_rule_needs_attention_unless_it_is_repeated(
     status: int, next_call: str, count: int
 ) -> None:
     """CALL-22, CALL-24."""
