@@ -201,17 +201,33 @@ class ImapSession:
         return data
 
     def fetch_headers(self, uids: Sequence[int]) -> dict[int, bytes]:
-        """Return the start of the headers that name the sender and the thread, by UID."""
-        item = f"(UID BODY.PEEK[HEADER.FIELDS ({_THREAD_HEADERS})]<0.{_MAX_HEADER_BYTES}>)"
+        """Return the start of the headers that name the sender and the thread, by UID.
+
+        A damaged mail is left out, even if the server ends the connection at it.
+        """
         headers = {}
         for start in range(0, len(uids), _FETCH_BATCH_SIZE):
-            uid_set = ",".join(map(str, uids[start : start + _FETCH_BATCH_SIZE]))
-            command = partial(self._client.uid, "FETCH", uid_set, item)
+            headers |= self._fetch_header_batch(uids[start : start + _FETCH_BATCH_SIZE])
+        return headers
+
+    def _fetch_header_batch(self, uids: Sequence[int]) -> dict[int, bytes]:
+        item = f"(UID BODY.PEEK[HEADER.FIELDS ({_THREAD_HEADERS})]<0.{_MAX_HEADER_BYTES}>)"
+        command = partial(self._client.uid, "FETCH", ",".join(map(str, uids)), item)
+        try:
             responses = self._run(command)[1]  # One damaged mail makes the status NO.
-            for response, following in pairwise([*responses, b""]):
-                rest = following if isinstance(following, bytes) else b""
-                if isinstance(response, tuple) and (uid := _UID.search(response[0] + rest)):
-                    headers[int(uid[1])] = bytes(response[1][:_MAX_HEADER_BYTES])
+        except NotSentError:
+            uidvalidity = self._uidvalidity
+            self._client, self._is_connected = open_client(self._server, self._login), True
+            if self.select(self._folder).uidvalidity != uidvalidity:
+                raise
+            if not (half := len(uids) // 2):
+                return {}
+            return self._fetch_header_batch(uids[:half]) | self._fetch_header_batch(uids[half:])
+        headers = {}
+        for response, following in pairwise([*responses, b""]):
+            rest = following if isinstance(following, bytes) else b""
+            if isinstance(response, tuple) and (uid := _UID.search(response[0] + rest)):
+                headers[int(uid[1])] = bytes(response[1][:_MAX_HEADER_BYTES])
         return headers
 
     def search(

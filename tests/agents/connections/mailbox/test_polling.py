@@ -10,6 +10,7 @@ import pytest
 from peer import Turn
 from peer.agents.connections import approvals
 from peer.agents.connections.mailbox import account, polling
+from peer.agents.connections.mailbox.imap_client import ImapClient
 from peer.agents.connections.mailbox.login import LoginRejectedError
 from peer.agents.connections.secrets import save_secret
 from peer.agents.connections.states import reset_problems
@@ -323,6 +324,27 @@ def test_mail_that_the_server_cannot_deliver_blocks_no_reply(desk: MailDesk) -> 
     desk.run(2, HOUR_MS)
     assert sum(OTHER in text for _, text in desk.team.read_inbox()) == 1
     path.chmod(0o600)
+    desk.run(1, HOUR_MS)
+    assert desk.senders == [GUEST, OTHER]
+
+
+def test_mail_at_which_the_server_hangs_up_blocks_no_other(desk: MailDesk, monkeypatch) -> None:
+    """MAIL-2."""
+    fetch = ImapClient.uid
+
+    def hang_up(client, command, *arguments):
+        if command == "FETCH" and "1" in arguments[0].split(",") and "BODY" in arguments[1]:
+            raise client.abort("socket error: EOF")
+        return fetch(client, command, *arguments)
+
+    desk.act = lambda _: "NO_REPLY"
+    with monkeypatch.context() as patch:
+        patch.setattr(ImapClient, "uid", hang_up)
+        desk.deliver("Damaged.", sender=OTHER)
+        desk.deliver("Is May free?")
+        desk.run(4, 70_000)
+        assert desk.senders == [GUEST]
+        assert any("fails to deliver it" in text for _, text in desk.team.read_inbox())
     desk.run(1, HOUR_MS)
     assert desk.senders == [GUEST, OTHER]
 
