@@ -205,7 +205,7 @@ class ImapSession:
 
         A damaged mail is left out, even if the server ends the connection at it.
         """
-        headers = {}
+        headers: dict[int, bytes] = {}
         for start in range(0, len(uids), _FETCH_BATCH_SIZE):
             headers |= self._fetch_header_batch(uids[start : start + _FETCH_BATCH_SIZE])
         return headers
