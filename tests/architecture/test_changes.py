@@ -21,7 +21,7 @@ SOURCES = {
     "tests/docs/test_pages.py": "",
     "tests/coding/tasks/test_high.py": "from benchmarks import load",
     "tests/extensions/low/test_low.py": "(root / 'SPEC.md').read_text()",
-    "tests/extensions/other/test_other.py": "",
+    "tests/extensions/other/test_other.py": "from tests.support import specification",
     "tests/program/__main__.py": "",
     "tests/support/outer.py": "from tests.support.inner.part import value",
 }
@@ -48,6 +48,7 @@ EVERYTHING = "imports marked runs pages high low other"
         ("peer/extensions/removed/hooks.py", EVERYTHING),
         ("docs/guides/mail.md", "pages"),
         ("SPEC.md", "pages low"),
+        ("tests/requirements/coding/tasks.md", "other"),
         ("peer/agents/prompt.md", EVERYTHING),
         ("pyproject.toml", EVERYTHING),
     ],

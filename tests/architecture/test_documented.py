@@ -1,10 +1,9 @@
 """Checks that the documents, tests and code agree on rule ids, and that commands have help.
 
 A rule id such as `PAGE-3` is defined exactly once, in bold (`**PAGE-3**`). SPEC.md defines the
-rules that other implementations rely on, and docs/spec/core.md the further guarantees of
-this implementation. Engines, channels and each optional part have both in their chapters.
-Tests and code cite ids without bold. The behaviour that a rule requires is checked
-by the tests that cite it.
+rules that other implementations rely on, and the chapters in tests/requirements the further
+guarantees of this implementation and its optional parts. Tests and code cite ids without bold.
+The behaviour that a rule requires is checked by the tests that cite it.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ def test_chapters_of_the_specification_mirror_the_tree(root: Path) -> None:
         f"extensions/{file.parent.name}" for file in root.glob("peer/extensions/*/__init__.py")
     }
     expected |= {f"coding/{name}" for name in CODING_PARTS}
-    directory = root / "docs/spec"
+    directory = root / "tests/requirements"
     chapters = {file.relative_to(directory).with_suffix("") for file in directory.rglob("*.md")}
     assert {chapter.as_posix() for chapter in chapters} == expected
     assert all((root / "peer" / name / "__init__.py").exists() for name in expected - {"core"})

@@ -19,6 +19,6 @@ def test_limits_listed_in_the_specification_match_the_constants_in_the_code(root
         constants |= runpy.run_path(str(file))
     implemented = {name: value for name, value in constants.items() if isinstance(value, int)}
     assert set(implemented.items()) <= set(documented)
-    chapters = root.glob("docs/spec/extensions/*.md")
+    chapters = root.glob("tests/requirements/extensions/*.md")
     if all((root / "peer/extensions" / chapter.stem).is_dir() for chapter in chapters):
         assert sorted(documented) == sorted(implemented.items())

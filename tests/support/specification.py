@@ -8,8 +8,8 @@ from peer.trust.policy import Action, Exit, Party, Verdict, decide
 
 
 def read_specification(root: Path) -> str:
-    """Return SPEC.md followed by the chapters in docs/spec, given the repository's root."""
-    files = [root / "SPEC.md", *sorted((root / "docs/spec").rglob("*.md"))]
+    """Return SPEC.md and then the chapters in tests/requirements, given the repository's root."""
+    files = [root / "SPEC.md", *sorted((root / "tests/requirements").rglob("*.md"))]
     return "\n\n".join(file.read_text(encoding="utf-8") for file in files)
 
 

@@ -9,6 +9,7 @@ show what a test uses. The selection therefore follows the layers:
 - An optional part affects its tests, those that are marked with it, and the suites that check the
   whole product.
 - A document affects `tests/docs/` and the tests that read it.
+- A file in `tests/requirements/` affects the tests that read the specification.
 - Anything else, including the core, affects every test.
 
 `tests/architecture/` reads the whole repository, so every change affects it.
@@ -72,7 +73,9 @@ class Selector:
         """Return the reason for which a changed or deleted path affects tests, and their files."""
         top = path.partition("/")[0]
         owners = [name for name in self._parts if path.startswith(f"peer/{get_directory(name)}/")]
-        if top in _DIRECTORIES:
+        if path.startswith("tests/requirements/"):
+            reason, files = "requirements", {"tests/support/specification.py"}
+        elif top in _DIRECTORIES:
             reason, files = "test code", self._find_readers(path)
         elif owners:
             reason, files = f"the part {owners[0]}", self._find_part_users(owners[0])
