@@ -190,8 +190,7 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "the engine runs WITHOUT the sandbox: a message can make it do all that you can"
     elif not config.engines:
         runner = "command" if config.command else "function"
-        yield f"the {runner} runs WITHOUT the sandbox, with all of your rights"
-        yield "its turns are refused your commands, which prevents accidents but confines nothing"
+        yield f"the {runner} runs with all of your rights, WITHOUT a sandbox"
     if config.linked_insights and (config.is_unconfined or not config.engines):
         yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
     if config.answers_linked and not config.has_sandbox:

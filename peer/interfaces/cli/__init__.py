@@ -64,17 +64,24 @@ _SECTIONS: dict[str, dict[str, str]] = {
     },
     "Governance": {
         "halt": "Stop a peer, a cluster or all; `peer resume` lifts that",
-        "charter": "Show and sign the goals and rules for agents",
+        "charter": "Show and sign the goals and policies for agents",
         "steward": "Manage the stewards and their keys",
         "squad": "Manage squads, the teams within a cluster",
     },
     "Extensions": {},
     "More": {
-        "demo": "Watch an agent answer mail; needs no account",
+        "demo": "Watch a network of agents at work; needs no account",
         "simulate": "Test your agents on a simulated clock",
     },
 }
-_PAIRED_COMMANDS = ("join", "restore", "resume", "tick", "uninstall")  # In their partner's line.
+# The summary of a partner names each of these, and `peer help --all` lists it below that partner.
+_PAIRED_COMMANDS = {
+    "join": ("init", "Join a network from this machine"),
+    "restore": ("backup", "Bring back a home and its agents from a backup"),
+    "resume": ("halt", "Lift a halt"),
+    "tick": ("run", "Sync with the shared folder once"),
+    "uninstall": ("setup", "Remove the service, the schedule and other installed parts"),
+}
 _TURN_COMMANDS = {
     "call": "In an agent's turn, call one of its connections",
     "routine": "In an agent's turn, set its own reminders and routines",
@@ -106,10 +113,29 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 
 
 def list_hidden_commands() -> list[str]:
-    """Return the commands that `peer help --all` has no line for. Programs start most."""
+    """Return the commands that have no summary in `list_help_sections`. Programs start most."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
     names += ["help", "hook", "mcp", *_PAIRED_COMMANDS, *_TURN_COMMANDS]
     return sorted(set(names) - _get_summaries().keys())
+
+
+def list_all_sections(ctx: click.Context) -> dict[str, dict[str, str]]:
+    """Return `list_help_sections` with the hidden commands added, which imports some of them."""
+    sections: dict[str, dict[str, str]] = {}
+    for heading, section in list_help_sections().items():
+        rows = sections[heading] = {}
+        for name, summary in section.items():
+            rows[name] = summary
+            rows |= {
+                each: line for each, (first, line) in _PAIRED_COMMANDS.items() if first == name
+            }
+    others = sections["For agents and other programs"] = {}
+    for name in list_hidden_commands():
+        if name == "help":
+            sections["More"][name] = "Explain a command, or list all commands"
+        elif name not in _PAIRED_COMMANDS and (command := cli.get_command(ctx, name)):
+            others[name] = command.get_short_help_str(limit=120).removesuffix(".")
+    return sections
 
 
 def _get_summaries() -> dict[str, str]:
@@ -125,6 +151,17 @@ def _build_group(noun: str) -> click.Command | None:
     examples = [example for each in list_operations(noun) for example in each.examples[:1]]
     summaries = _get_summaries() | _TURN_COMMANDS
     return PeerGroup(noun, help=f"{summaries[noun]}.", examples=examples) if examples else None
+
+
+def _list_verbs(ctx: click.Context, group: click.Command | None) -> list[str]:
+    """Return the words of each command below a group, such as "show" and "goal add"."""
+    if not isinstance(group, click.Group):
+        return []
+    verbs = []
+    for name in group.list_commands(ctx):
+        nested = _list_verbs(ctx, group.get_command(ctx, name))
+        verbs += [f"{name} {verb}" for verb in nested] or [name]
+    return verbs
 
 
 class RootGroup(click.Group):
@@ -204,13 +241,13 @@ class RootGroup(click.Group):
             )
 
     def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write every visible command by section, each followed by its subcommands."""
-        width = max(map(len, _get_summaries()))
-        for heading, section in list_help_sections().items():
+        """Write every command by section, each followed by its subcommands."""
+        width = max(map(len, self.list_commands(ctx)))
+        for heading, section in list_all_sections(ctx).items():
             rows = []
             for name, summary in section.items():
                 rows.append((name.ljust(width), summary))
-                if subcommands := self._list_subcommands(ctx, name):
+                if subcommands := _list_verbs(ctx, self.get_command(ctx, name)):
                     rows.append(("", f"({', '.join(subcommands)})"))
             with formatter.section(heading):
                 formatter.write_dl(rows)
@@ -219,7 +256,7 @@ class RootGroup(click.Group):
 cli = RootGroup(
     name="peer",
     params=[*make_common_options(), make_turn_option(), make_version_option(), make_help_option()],
-    help="Run a team of long-lived agents on machines that share only a folder.",
+    help="Run a peer network of AI agents on a shared folder.",
     epilog=format_examples(
         "peer demo",
         "peer setup",

@@ -7,7 +7,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import list_identities
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
-from peer.interfaces.cli.signing import open_signing
+from peer.interfaces.cli.signing import open_signing, print_signing_warnings
 from peer.membership.stewards.signing import SigningSession
 from soma_protocol.errors import NotFoundError
 
@@ -24,7 +24,11 @@ def open_host(invocation: Invocation, action: str) -> LocalPeer:
 def open_steward(
     invocation: Invocation, host: LocalPeer, passphrase_file: str | None
 ) -> SigningSession | None:
-    """Unlock a steward's key for the host's network, or return None if this home has none."""
+    """Unlock a steward's key for the host's network, or return None if this home has none.
+
+    The session shows no documents, because the user has no key to compare: this machine makes and
+    holds the keys of its agents.
+    """
     stewards = [
         identity.name
         for _, identity in list_identities(invocation.home, "stewards")
@@ -35,5 +39,6 @@ def open_steward(
     selected = select_identity(invocation, host.identity)
     selected.name = host.name if host.name in stewards else stewards[0]
     signing = open_signing(selected, passphrase_file)
+    signing.show = print_signing_warnings
     signing.unlock()  # A wrong passphrase must change nothing.
     return signing

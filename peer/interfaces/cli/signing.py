@@ -220,6 +220,13 @@ def print_signing_preview(lines: list[str], heading: str = "signing:") -> None:
         output.print_note(output.style_error(line) if isinstance(text, WarningLine) else line)
 
 
+def print_signing_warnings(lines: list[str]) -> None:
+    """Print only the warnings of such a summary, for a command that describes its own change."""
+    for line in lines:
+        if isinstance(line, WarningLine):
+            output.print_note(output.style_error(output.sanitize_line(line)))
+
+
 def predict_protection(*, no_passphrase: bool, file: str | None) -> str:
     """Return "keychain", "passphrase" or "none": the choice that `obtain_new_secret` would make.
 

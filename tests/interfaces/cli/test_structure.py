@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pkgutil
 import pty
 import re
 import subprocess
@@ -13,7 +14,9 @@ import click
 import pytest
 
 from peer.home.extension_points import list_manifests
-from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands, main
+from peer.interfaces import operations
+from peer.interfaces.cli import cli, commands, list_help_sections, main
+from peer.interfaces.operation import list_operations
 from tests.support.imports import list_imports
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.processes import ChildProcess
@@ -217,7 +220,7 @@ def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
     assert "peer.coding.tasks.storage.rows" not in loaded, "this peer has no tasks"
 
 
-def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerCli) -> None:
+def test_help_lists_common_commands_and_explains_any_command(peer: PeerCli) -> None:
     short_help = peer("--help").stdout
     assert peer.run([]).stderr == peer("help").stdout == short_help
     match = re.search(r"^Commands:\n((?:  .+\n)+)", short_help, re.MULTILINE)
@@ -225,16 +228,32 @@ def test_help_lists_common_commands_and_help_all_lists_every_command(peer: PeerC
     has_tasks = any(manifest.name == "coding" for manifest in list_manifests())
     assert len(match[1].splitlines()) == (14 if has_tasks else 12)
     assert "peer help --all" in short_help
-    full_help = peer("help", "--all").stdout
-    for path in ALL_COMMANDS:
-        if path.count(" ") == 1 and path.split()[1] not in list_hidden_commands():
-            assert f"\n  {path.removeprefix('peer ')} " in full_help, path
+    assert "a peer network of AI agents on a shared folder" in short_help.split("\n\n")[1]
     assert (
         peer("help", "charter", "goal", "add").stdout
         == peer("charter", "goal", "add", "--help").stdout
     )
     peer("help", "sned", code=2)
     peer("help", "send", "more", code=2)
+
+
+def test_help_all_lists_every_command_and_subcommand(peer: PeerCli) -> None:
+    entries = re.findall(r"^  (\w+) (.*(?:\n   .*)*)", peer("help", "--all").stdout, re.MULTILINE)
+    listed = {name for name, _ in entries}
+    for name, text in entries:
+        if verbs := re.search(r"\n +\(([^)]*)\)$", text):
+            listed |= {" ".join([name, *verb.split()]) for verb in verbs[1].split(",")}
+    # Modules and operations are read too, since the table of commands could omit one of them.
+    expected = {module.name for module in pkgutil.iter_modules(commands.__path__)}
+    nouns = (module.name for module in pkgutil.iter_modules(operations.__path__))
+    expected |= {each.words for noun in nouns for each in list_operations(noun)}
+    expected |= {
+        path.removeprefix("peer ")
+        for path, command in ALL_COMMANDS.items()
+        if not isinstance(command, click.Group)
+    }
+    assert {"call", "mcp", "routine add", "charter goal add"} <= expected
+    assert not expected - listed
 
 
 def test_unknown_command_suggests_intended_command(peer: PeerCli) -> None:

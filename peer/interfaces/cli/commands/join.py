@@ -191,12 +191,12 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
 
 
 def _format_join(joined: JoinResult, cron: str | None) -> Iterator[str]:
-    """Yield the new peer's address, its membership state and the next step."""
+    """Yield the new peer's membership state and the next step."""
     name = joined.identity.name
-    yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
     if joined.admit_command is None:
         if joined.pending is None:
-            yield f"{name} is a member" + (f", and syncs {describe_schedule(cron)}" if cron else "")
+            schedule = f", and syncs {describe_schedule(cron)}" if cron else ""
+            yield f"{output.bold(name)} is a member of {joined.identity.cluster}{schedule}"
         elif cron:
             yield joined.pending.text
             yield f"it then joins by itself, and syncs {describe_schedule(cron)}"
@@ -205,8 +205,10 @@ def _format_join(joined: JoinResult, cron: str | None) -> Iterator[str]:
             yield "after that, any command here completes the join, such as `peer status`"
         if joined.pending is None:
             yield f"next: peer inbox --as {name}"
-        yield "to add this machine's agents and the service, and to check them: peer setup"
+        yield "to start the background service, and to check this machine: peer setup"
     else:
+        # Without a code, the steward must compare this fingerprint.
+        yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
         if cron:
             yield f"syncs {describe_schedule(cron)} once the peer is admitted"
             yield "to run agents here after that: `peer setup`"

@@ -72,7 +72,7 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
     help="Wake it at an interval or a cron expression, or never",
 )
 @click.option("--web/--no-web", default=None, help="Let it read public web pages  [default: no]")
-@click.option("--budget", type=float, metavar="DOLLARS", help="Daily cost  [default: 5]")
+@click.option("--budget", type=float, metavar="DOLLARS", help="Daily cost of its engine  [default: 5]")
 @click.option("--max-turns", type=int, metavar="N", help="Daily turns  [default: 100]")
 @click.option("--timeout", metavar="TIME", help="Longest turn  [default: 30m]")
 @click.option(
@@ -352,9 +352,14 @@ def _format_added(outcomes: Sequence[tuple[AgentPlan, AddedAgent]]) -> Iterator[
         yield f"{subject} starts by itself once you run this where the steward's key is:"
         yield from (f"  {command}" for command in commands)
     else:
-        plans = [plan for plan, _ in outcomes]
-        partner = next((plan for plan in plans if plan.config.engines), plans[0])
-        yield f"next: peer chat {partner.name}"
+        yield f"next: {_suggest_command([plan for plan, _ in outcomes])}"
+
+
+def _suggest_command(plans: Sequence[AgentPlan]) -> str:
+    """Return the command that gets a first answer: a chat if an agent has a model."""
+    if partner := next((plan for plan in plans if plan.config.engines), None):
+        return f"peer chat {partner.name}"
+    return f"peer send {plans[0].name} hello --wait answer"
 
 
 def _format_state(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
