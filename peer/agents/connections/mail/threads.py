@@ -59,17 +59,28 @@ def find_parent(
 
 def find_parent_by_subject(agent: LocalPeer, answer: StoredMail) -> StoredMail | None:
     """Return the mail that one in Sent answers, if its mail program has written no references."""
-    subject = _SUBJECT_PREFIXES.sub("", answer.subject)
-    if answer.parents or subject == answer.subject:
+    if not lacks_references(answer):
         return None
-    mails = [
+    recent = agent.home[MailStore].list_recent(answer.connection, 0)
+    return match_by_subject(answer, [mail for mail in recent if mail.is_incoming])
+
+
+def lacks_references(mail: StoredMail) -> bool:
+    """Return whether only its subject shows that a mail is an answer."""
+    return not mail.parents and _SUBJECT_PREFIXES.sub("", mail.subject) != mail.subject
+
+
+def match_by_subject(answer: StoredMail, mails: Sequence[StoredMail]) -> StoredMail | None:
+    """Return the last of some mails that has an answer's subject and came from its recipient."""
+    subject = _SUBJECT_PREFIXES.sub("", answer.subject)
+    matches = [
         mail
-        for mail in agent.home[MailStore].list_recent(answer.connection, 0)
-        if mail.is_incoming and mail.received_at <= answer.received_at
+        for mail in mails
+        if mail.received_at <= answer.received_at
         if _SUBJECT_PREFIXES.sub("", mail.subject) == subject
         if not {*mail.correspondents}.isdisjoint(answer.recipients.split())
     ]
-    return mails[-1] if mails else None
+    return matches[-1] if matches else None
 
 
 def list_participants(thread: Sequence[StoredMail], connection: Connection) -> set[str]:

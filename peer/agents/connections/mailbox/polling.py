@@ -21,7 +21,9 @@ from peer.agents.connections.mail.threads import (
     find_open_request_id,
     find_parent,
     find_parent_by_subject,
+    lacks_references,
     list_history,
+    match_by_subject,
 )
 from peer.agents.connections.mailbox.account import FetchedMail, fetch_mail, open_session
 from peer.agents.connections.mailbox.answers import end_answered_run, end_answered_work
@@ -151,8 +153,7 @@ def poll_mailbox(
     state = None if answers else state  # These may answer mails that are newer than it.
     new = _list_new_mails(connection, session, routine, folder, state)
     _save_cursor(agent, connection, routine, new, is_queued=True)
-    answered_ids = {key for mail in answers for key in mail.parents.split()}
-    backlog = _fetch_queued(agent, connection, session, routine, new, {*thread_ids}, answered_ids)
+    backlog = _fetch_queued(agent, connection, session, routine, new, {*thread_ids}, answers)
     for sent in sent_folders:
         _store_manual_mails(agent, connection, session, sent)
         _save_cursor(agent, connection, routine, sent, is_queued=False)
@@ -237,7 +238,7 @@ def _fetch_queued(
     routine: StoredRoutine,
     new: _NewMails,
     thread_ids: set[str],
-    answered_ids: set[str],
+    answers: Sequence[StoredMail],
 ) -> int:
     """Fetch the queued mails of the watched folder for which there is room, and count the rest."""
     store = agent.home[MailStore]
@@ -249,6 +250,7 @@ def _fetch_queued(
     pending = Counter(
         mail.identify_writer(connection.forms) for mail in store.load_by_run(subjects).values()
     )
+    answered_ids = _find_answered(session, queued, answers)
     backlog = urgent_count = 0
     for mail in _sort_by_turns(agent, connection, queued):
         is_in_thread = not thread_ids.isdisjoint(mail.parents.split())
@@ -261,7 +263,7 @@ def _fetch_queued(
         if is_full or pending[writer] >= MAX_PENDING_PER_SENDER:
             is_urgent = is_in_thread and urgent_count < MAX_PENDING_PER_SENDER
             urgent_count += is_urgent
-            if not (is_urgent or mail.message_id in answered_ids):
+            if not (is_urgent or mail.id in answered_ids):
                 backlog += 1
                 continue
         try:
@@ -271,6 +273,21 @@ def _fetch_queued(
             raise
         pending[writer] += _store_mail(agent, connection, routine, mail, fetched)
     return backlog
+
+
+def _find_answered(
+    session: ImapSession, queued: Sequence[StoredMail], answers: Sequence[StoredMail]
+) -> set[str]:
+    """Return the ids of the selected folder's queued mails that new mails in Sent answer."""
+    parents = {key for answer in answers for key in answer.parents.split()}
+    found = [mail for mail in queued if mail.message_id in parents]
+    unlinked = list(filter(lacks_references, answers))
+    recipients = {address for answer in unlinked for address in answer.recipients.split()}
+    if mails := [mail for mail in queued if not recipients.isdisjoint(mail.correspondents)]:
+        headers = session.fetch_headers([mail.uid for mail in mails])  # The queue has no subjects.
+        mails = [copy_headers(mail, parse_mail(headers.get(mail.uid, b""))) for mail in mails]
+        found += filter(None, (match_by_subject(answer, mails) for answer in unlinked))
+    return {mail.id for mail in found}
 
 
 def _record_fetch_failure(agent: LocalPeer, name: str, mail: StoredMail) -> None:

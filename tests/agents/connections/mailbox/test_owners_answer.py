@@ -159,3 +159,16 @@ def test_claim_in_the_inbox_joins_unverified_and_admits_no_stranger(desk: MailDe
     assert desk.senders == [GUEST, "", OTHER]
     assert requests[0] == requests[1] != requests[2]
     assert (desk.servers.sent, len(desk.list_approvals())) == ([], 2)
+
+
+def test_answer_without_references_ends_a_mail_that_waits_on_the_server(desk: MailDesk) -> None:
+    """MAIL-13."""
+    desk.define("reply")
+    desk.act = reply
+    for subject in ("April", "June", "May", "July"):  # The last two wait on the server.
+        desk.deliver(f"Is {subject} free?", Subject=subject)
+    desk.team.clock.advance(5_000)
+    answer_by_hand(desk, "", Subject="Re: May")
+    desk.run(6)
+    subjects = [mail["Subject"] for _, mail in desk.servers.sent]
+    assert subjects == ["Re: April", "Re: June", "Re: July"]
