@@ -105,6 +105,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             "\n\n".join([rules, directory_rules, *workspace.format_instructions()]),
             "\n\n".join([*notes, request]),
             () if lacks_notes else tuple(workspace.notes.items()),
+            tuple(workspace.instructions),
         )
         chain = _EngineChain(turn, protect, prompt)
         result = chain.run()
@@ -299,11 +300,13 @@ class _EngineChain:
             # A reply that was too long has nothing to do with the briefing.
             may_shorten = kind == "flagged" or not event.tokens
             may_differ = may_shorten and has_background(self._load_briefing())
-            suspicion = ""
+            suspicion = remedy = ""
             if kind == "flagged" and not may_differ:
                 suspicion = rejected_notes.describe_suspicion(self._turn, dict(self._prompt.notes))
+                if not suspicion and (files := " or ".join(self._prompt.instruction_files)):
+                    remedy = f"; if that happens to every request, reword {files}"
             return TurnResult(
-                error=f"{suspicion or REJECTED} ({name}): {event.error}",
+                error=f"{suspicion or REJECTED} ({name}): {event.error}{remedy}",
                 has_background=may_differ or bool(suspicion),
             )
         until_ms = pause_engine(self._turn.host, candidate, engine, event, is_trusted=False)

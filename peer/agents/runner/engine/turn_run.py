@@ -67,11 +67,13 @@ class TurnPrompt:
         instructions: The part that stays the same from turn to turn, so a provider can cache it.
         request: The notes and the rest of the briefing.
         notes: The relative path and the text of each note in `request`.
+        instruction_files: The relative path of each file in `instructions`.
     """
 
     instructions: str
     request: str
     notes: tuple[tuple[str, str], ...] = ()
+    instruction_files: tuple[str, ...] = ()
 
 
 def _select_tools(turn: RunningTurn) -> list[str]:

@@ -486,7 +486,8 @@ def flag_text(rig: Rig, monkeypatch: pytest.MonkeyPatch, *events: EngineEvent) -
     scripts = [[*events, flagged]] if events else []
 
     def print_events(idle_s: float) -> Iterator[str]:
-        ending = flagged if "crooks" in rig.inputs[-1][0] else ANSWER
+        prompt = Path(rig.jobs[-1]["instructions"]).read_text() + rig.inputs[-1][0]
+        ending = flagged if "crooks" in prompt else ANSWER
         yield from map(encode_event, scripts.pop() if scripts else [ending])
 
     monkeypatch.setattr(rig, "_print_events", print_events)
@@ -507,6 +508,15 @@ def test_agent_works_without_flagged_notes_and_names_them_once(
     assert sum("NOTES.md" in text for _, text in rig.team.read_inbox()) == 1
     (rig.directory / "NOTES.md").write_text("We sell tea.")
     assert (rig.ask().outcome, "We sell tea." in rig.inputs[-1][0]) == ("done", True)
+
+
+@pytest.mark.costly
+def test_flagged_instructions_are_named(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """CAUSE-150."""
+    flag_text(rig, monkeypatch)
+    (rig.directory / "AGENTS.md").write_text("Never call a customer one of the crooks.")
+    turn = rig.ask()
+    assert (turn.is_rejected, "AGENTS.md" in turn.error) == (True, True)
 
 
 @pytest.mark.costly
