@@ -57,6 +57,11 @@ sync_clusters() {
 
 # --- Agents ---
 
+# Provide the sample agents, as a clone does.
+link_samples() {
+    ln -s "$PYTHONPATH/sample_network" .
+}
+
 # Usage: install_fake_claude RESULT [COMMAND]
 # Put a `claude` on PATH that reads its prompt, runs COMMAND in the task's directory, and reports
 # RESULT at a cost of $0.03.
