@@ -36,7 +36,9 @@ def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
         raise HomeError("this is not available in a simulation")
     folder = find_host_folder(agent.folder)
     if folder is None:
-        raise HomeError(f"{agent.name} has no host", f"run `peer agent add {agent.name}` again")
+        raise HomeError(
+            f"{agent.name} belongs to no machine", f"run `peer agent add {agent.name}` again"
+        )
     host = open_peer(
         folder, read_identity(folder), clock=agent.clock, entropy=agent.entropy, defer_key=True
     )

@@ -141,5 +141,5 @@ def list_team_risks(directory: str, plans: Sequence[AgentPlan]) -> Iterator[str]
     if is_new and (repository := find_repository(directory)):
         yield (
             f"the agents write private notes into the git repository {repository.root}, where git "
-            "can publish or delete them; to avoid that, copy the team elsewhere and add the copy"
+            "can publish or delete them; to avoid that, copy the team elsewhere and add it there"
         )

@@ -195,7 +195,7 @@ def _build_status_error(status: int, retry_after: str = "") -> SendError:
     is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
     is_delay = re.fullmatch(r"[0-9]{1,9}(\.[0-9]+)?", retry_after)
     return SendError(
-        f"the service returned HTTP {status}",
+        f"the server returned HTTP {status}",
         retry_after_ms=round(float(retry_after) * 1000) if is_delay else 0,
         is_permanent=status in range(400, 500) and not is_busy,
     )
@@ -210,7 +210,7 @@ def _send_with_apprise(target: Any, title: str, body: str) -> None:
     log = " ".join(entry.message for entry in result.logs())
     if status := re.search(r"\berror=([45]\d\d)\b", log):
         raise _build_status_error(int(status[1]))
-    raise SendError("the service could not be reached or refused the notification")
+    raise SendError("the server could not be reached or refused the notification")
 
 
 def _post_to_webhook(url: str, text: str) -> None:

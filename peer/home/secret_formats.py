@@ -129,7 +129,7 @@ KEY_FORMATS: tuple[_Format, ...] = (
     ("a Shopify token", ("shpat_", "shpss_"), r"shp(?:at|ss)_[0-9a-fA-F]{32}"),
     ("a Vault token", ("hvs.",), r"hvs\.[A-Za-z0-9]{20}[\w-]{4,}"),
     ("a Tailscale key", ("tskey-",), r"tskey-[a-z]+-\w{6,20}-\w{20,}"),
-    ("a service's token", _TOKEN_PREFIXES, _PREFIXED_TOKEN),
+    ("a provider's token", _TOKEN_PREFIXES, _PREFIXED_TOKEN),
     ("a Databricks token", ("dapi",), rf"{_WORD_START}dapi[0-9a-f]{{32}}"),
     ("a Terraform token", (".atlasv1.",), r"\.atlasv1\.(?P<secret>[\w=-]{60,})"),
     ("an Azure secret", ("Q~",), r"[\w~.]{3}\dQ~[\w~.-]{31,}"),

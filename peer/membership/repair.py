@@ -171,12 +171,12 @@ def _restore_marker(peer: LocalPeer, *, may_replace_network: bool) -> None:
         if not may_replace_network:
             raise WrongShareError(
                 "the git remote holds another network or cluster",
-                "to replace it, delete the ref at the host and repeat this command",
+                "to replace it, delete the ref on the server and repeat this command",
             )
         obstacles = [layout.MARKER, layout.PEERS, *steward_documents.FOLDERS]
     marker = peer.home.state.get(state_keys.NETWORK_MARKER)
     if marker is None:
-        raise MissingError("this peer has no copy of NETWORK.json", "ask another member to repair")
+        raise MissingError("this peer has not stored NETWORK.json", "ask another member to repair")
     peer.share.remove_many("", obstacles)
     peer.share.write(layout.MARKER, marker)
 

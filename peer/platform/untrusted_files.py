@@ -164,7 +164,9 @@ def overwrite_untrusted_file(root: str, name: str, content: bytes, padding: byte
         with os.fdopen(descriptor, "wb") as file:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
-                raise UsageError(f"{path} is a link or not a regular file; replace it with a copy")
+                raise UsageError(
+                    f"{path} is a link or not a regular file; copy the file there instead"
+                )
             # The file grows first, so that a full disk cannot cut the content short.
             file.seek(status.st_size)
             file.write(padding * (len(content) - status.st_size))

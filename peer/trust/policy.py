@@ -115,7 +115,7 @@ class Action(Enum):
     SHOW_REPUTABLE_INSIGHT = Exit.MODEL, "put its insight in a turn, if its reputation suffices"
     DECLARE_RULE = Exit.MODEL, "present its insight as a convention"
     COUNT_OPINION = Exit.MODEL, "count its ratings, corrections and the team's votes"
-    USE_PRIVATE_FILES = Exit.MODEL, "give its task the user's ignored files and rules"
+    USE_PRIVATE_FILES = Exit.MODEL, "give its task the user's ignored files and instructions"
     PUBLISH_LESSON = Exit.PUBLICATION, "publish the lesson of its task"
     PUBLISH_RATING = Exit.PUBLICATION, "publish the ratings of its task's agent"
     ACT_AS_PEER = Exit.PUBLICATION, "let its task send messages and add tasks as this peer"

@@ -129,7 +129,7 @@ def report_problem(agent: LocalPeer, connection: str, error: SomaError) -> bool:
         Whether the owner has been told, now or earlier.
     """
     key = state_keys.CONNECTION_PROBLEM[connection]
-    remedy = error.remedy or "check that the service is running"
+    remedy = error.remedy or "check that the server is running"
     problem = f"{one_line(error.problem, _MAX_NOTICE_CHARS)}; {remedy}"
 
     def is_reported() -> bool:
@@ -497,7 +497,7 @@ def _describe_unused_approval(host: LocalPeer, agent: LocalPeer, call: StoredCal
         state="approved",
         summary=f"{agent.name} may repeat this call to {call.connection} once, until {until} UTC",
         notes=(
-            "you approved it, but the service could not be reached or turned it away",
+            "you approved it, but the server could not be reached or turned it away",
             "it covers no other request",
         ),
         details={},

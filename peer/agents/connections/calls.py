@@ -450,11 +450,11 @@ class ConnectionClient:
             return mark_unknown(self._agent, call._replace(sent_at=0), HELD_BY_SERVICE)
         if reply.status in _NOT_NOW:
             unsent = call._replace(send_count=unsent.send_count)
-            return self._record_not_sent(unsent, f"the service turned it away for now ({code})")
+            return self._record_not_sent(unsent, f"the server turned it away for now ({code})")
         if reply.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            return mark_unknown(self._agent, call, f"the service failed with {code}")
+            return mark_unknown(self._agent, call, f"the server failed with {code}")
         if reply.is_error and unsent.is_in_doubt:  # The first time may be the reason for the error.
-            return mark_unknown(self._agent, call, f"the service answered its repeat with {code}")
+            return mark_unknown(self._agent, call, f"the server answered its repeat with {code}")
         done = call._replace(state="done", reason="", is_error=reply.is_error)
         return save_call(self._agent, done)
 
@@ -479,7 +479,7 @@ class ConnectionClient:
             remedy = f"replace its secret with `peer agent secret {self._agent.name} KEY`"
             if self._connection.oauth:
                 remedy = f"check its scopes, and {describe_login_fix(self._agent.name, name)}"
-            self._report(SomaError("the service rejects its credentials (HTTP 401)", remedy))
+            self._report(SomaError("the server rejects its credentials (HTTP 401)", remedy))
         else:
             self._clear_problem(has_replied=True)
         return mask_files(self._agent, reply._replace(text=self._mask(reply.text)))

@@ -177,7 +177,7 @@ class HttpTransport:
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise NotSentError(
                 f"{base.hostname} cannot be reached ({_describe_error(error)})",
-                f"check the service, and the url of [connections.{self._connection.name}]",
+                f"check the server, and the url of [connections.{self._connection.name}]",
             ) from None
         encoded_headers = {name: value.encode() for name, value in headers.items()}
         remaining_s = (deadline_ms - self._agent.clock.monotonic_ms()) / 1000

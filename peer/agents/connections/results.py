@@ -134,7 +134,7 @@ class CallError(SomaError):
 def format_failure(status: int, body: str) -> str:
     """Return the text of a reply that reports an error. `status` is 0 for MCP."""
     code = f" (HTTP {status})" if status else ""
-    return f"The service reports an error{code}: {body}"
+    return f"The server reports an error{code}: {body}"
 
 
 def require_connection(agent: LocalPeer, name: str) -> Connection:

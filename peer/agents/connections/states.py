@@ -63,7 +63,7 @@ _WITHDRAWN_IN_DOUBT = (
 # A denial does not say that the call has taken effect: the owner may no longer want it.
 _DENIED_IN_DOUBT = (
     "No result came, and {decider} has decided that it is not sent again. That is the usual"
-    " decision if it has taken effect, but only the service can confirm that it has"
+    " decision if it has taken effect, but only the server can confirm that it has"
 )
 _OVERTAKEN = "a message or mail that may correct it came after its approval ({})"
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"

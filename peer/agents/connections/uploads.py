@@ -67,7 +67,7 @@ def load_upload(agent: LocalPeer, reference: str) -> ReplyFile:
                 if sha256(data).hexdigest() == digest and str(len(data)) == match[2]:
                     return ReplyFile(match[1], data)
     raise MissingFileError(
-        f"this machine has no intact copy of {match[1] if match else reference[:80]!r}",
+        f"this machine has no intact version of {match[1] if match else reference[:80]!r}",
         "make the call again with the file's path",
     )
 

@@ -68,9 +68,9 @@ def describe_grants(
     timeout = format_exact_duration(config.timeout_ms)
     yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
     if any(routine.mail or routine.watch or routine.when for routine in config.routines):
-        yield f"let mail and other events use up to {EVENT_SHARE:.0%} of each daily limit"
+        yield f"let e-mail and other events use up to {EVENT_SHARE:.0%} of each daily limit"
     if config.keep_days:
-        yield f"delete its mail and its turns after {format_count(config.keep_days, 'day')}"
+        yield f"delete its messages and its turns after {format_count(config.keep_days, 'day')}"
 
 
 def _describe_senders(config: AgentConfig) -> Iterator[str]:
@@ -134,7 +134,7 @@ def describe_trigger(routine: Routine) -> str:
     if routine.watch:
         triggers.append(f"with each new or changed file in {routine.watch}")
     if routine.mail:
-        triggers.append(f"with each new mail in {routine.mailbox}/{routine.mail_folder}")
+        triggers.append(f"with each new e-mail in {routine.mailbox}/{routine.mail_folder}")
     return (", and ".join(triggers) or "only by hand") + _describe_engines(routine)
 
 

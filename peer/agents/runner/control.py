@@ -283,7 +283,7 @@ def _cancel(agent: LocalPeer, requested_at_ms: int | None) -> tuple[bool, str]:
     except NotFoundError:
         if others := _name_open_turns(agent):
             return False, f"goes on with {others}, newer than this order by its clock; try again"
-        return False, "had no turn to cancel; any mail that waits for it is kept"
+        return False, "had no turn to cancel; any message that waits for it is kept"
     others = _name_open_turns(agent)
     rest = f". It goes on with {others}, unless you cancel again" if others else ""
     work = _describe_work(agent, cancellation.turn, cancellation.inputs)

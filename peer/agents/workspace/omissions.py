@@ -90,7 +90,7 @@ def _check_checklist(config: AgentConfig) -> Iterator[Omission]:
         with open_untrusted_file(config.directory, CHECKLIST_FILE) as file:
             data = file.read(read_bytes := 4 * MAX_CHECKLIST_BYTES + 8)
     except OSError, UsageError:
-        yield Omission(CHECKLIST_FILE, "is a link or unreadable", "put a readable copy there")
+        yield Omission(CHECKLIST_FILE, "is a link or unreadable", "put a readable file there")
         return
     decoded = decode_bytes(data, is_cut=len(data) == read_bytes)
     if decoded.remark:

@@ -221,7 +221,7 @@ class Workspace:
                 target = self.resolve(folder)
                 self.sources += [folder] if is_link and follows_links else []
                 if not target or (is_link and not follows_links):
-                    self._omit(folder, "is a link that is not followed", "put a copy there")
+                    self._omit(folder, "is a link that is not followed", "copy the folder there")
                     continue
                 if target in targets:
                     continue
@@ -276,7 +276,7 @@ class Workspace:
                 else:
                     decoded = decode_bytes(data, is_cut=excess_bytes > 0)
         except OSError, UsageError:
-            self._omit(path, "is a link or unreadable", "put a readable copy there")
+            self._omit(path, "is a link or unreadable", "put a readable file there")
             return b""
         if remark := "it is not plain text" if decoded.is_binary else decoded.remark:
             self._remarks[path] = remark

@@ -7,7 +7,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import is_git_url
 from soma_registry.batch import get_batching
 
-HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the host refuses to drop it"
+HISTORY_KEPT_PROBLEM = "erased content is still in the git history: the server refuses to drop it"
 HISTORY_KEPT_REMEDY = "allow force pushes and ref deletions, then repeat `peer message erase`"
 
 

@@ -158,7 +158,7 @@ NOT_A_DOCUMENT_ERRORS = (MissingError, ShareDeniedError, *INVALID_FILE_ERRORS)
 MAX_SUSPECT_PAGES = 64
 PageFetcher = Callable[[PageName], bytes]
 _RESTORE_FIX = "once the old machine is off, run `peer restore`"
-_CLONE_FIX = "stop the other copy of this home, if there is one, then run `peer member repair`"
+_CLONE_FIX = "stop the duplicate of this home, if there is one, then run `peer member repair`"
 
 
 def require_not_paused(peer: LocalPeer) -> None:
@@ -340,7 +340,7 @@ def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
         HumanNeededError: Always.
     """
     reason = (
-        f"{evidence} is signed with this peer's key but was not written by this home; another copy "
+        f"{evidence} is signed with this peer's key but was not written by this home; a duplicate "
         "of the home seems to be running"
     )
     with peer.home.transaction():

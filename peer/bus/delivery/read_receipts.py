@@ -225,7 +225,7 @@ def _notify_refused_page(peer: LocalPeer, recipient: str, refused: RefusedPage) 
     peer.home.problems.open(
         "refused_page",
         "warn",
-        f"{recipient} rejected page {refused.seq} from this peer under rule {refused.rule}",
+        f"{recipient} rejected page {refused.seq} from this peer under {refused.rule}",
         "run `peer member repair` to resend the rejected messages",
         peer.clock.wall_ms(),
         f"{recipient}:{refused.seq}:{refused.rule}",

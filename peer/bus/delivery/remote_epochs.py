@@ -59,7 +59,7 @@ def record_ended_epoch_heartbeat(peer: LocalPeer, heartbeat: Heartbeat) -> None:
         peer.home.problems.open(
             "ended_epoch",
             "critical",
-            f"{heartbeat.author} is running from an old copy of its home (an epoch that it "
+            f"{heartbeat.author} is running from a backup of its home (an epoch that it "
             "declared ended), so everything it signs is ignored",
             "on that peer's machine, run `peer member repair --as "
             f"{peer.short_name(heartbeat.author)}`",

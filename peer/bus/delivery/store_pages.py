@@ -153,7 +153,7 @@ def store_page(
         new=True,
         items=new_count,
         processed=new_count * processed,
-        problem=f"page rejected under rule {rule}" if rule else None,
+        problem=f"page rejected under {rule}" if rule else None,
     )
 
 

@@ -72,7 +72,7 @@ RESEND_DAYS = 7  # A message can expire while its recipient is off.
 _PREVIEW_CHARS = 2_000
 _ALREADY_CLOSED = (
     "it was already decided or withdrawn. If you have just replaced or restored this machine, "
-    "this may be a copy of a decision that did take effect"
+    "this may be a duplicate of a decision that did take effect"
 )
 _MAX_LINE_CHARS = 14_000  # The sentence of a rule must fit into one item.
 _DECIDED = "decided"  # The state of a copy whose decision is on its way.

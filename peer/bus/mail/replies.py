@@ -337,7 +337,7 @@ def wait_for_stage(
 def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) -> bool:
     if message.refused:
         raise SomaError(
-            f"{peer.short_name(message.audience)} refused message {message.id[:8]} under rule "
+            f"{peer.short_name(message.audience)} refused message {message.id[:8]} under "
             f"{message.refused}; see `peer status attention` for the next step"
         )
     if stage == "answer":

@@ -292,7 +292,7 @@ def _list_sender_events(identity: Identity, message: StoredMessage) -> list[_Raw
             (
                 message.acknowledged_at,
                 "quarantined",
-                f"refused by {recipient}, rule {message.refused}",
+                f"refused by {recipient} under {message.refused}",
             )
         )
         return events

@@ -234,7 +234,7 @@ def _list_steps(
     yield f"send the repository {source.root}, with uncommitted changes in {files}"
     yield from map(str.strip, describe_snapshot(snapshot, "")[1:])
     if options.send_copies:
-        yield "send the ignored files that .peer.toml copies, and your personal rules and skills"
+        yield "send the ignored files that .peer.toml copies, and your own instructions and skills"
 
 
 def _list_warnings(

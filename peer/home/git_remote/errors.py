@@ -45,7 +45,7 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
     (
         r"(?:error:|HTTP) 429|too many (?:requests|pushes)|rate.limit|throttled|abuse detection",
         RateLimitError,
-        "the git host has applied a rate limit",
+        "the git server has applied a rate limit",
         "syncing resumes after a pause; if this persists, let the peers sync less often",
     ),
     (
@@ -58,13 +58,13 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
     (
         r"host key verification failed",
         LoginError,
-        "the git host's SSH key is unknown or has changed",
+        "the git server's SSH key is unknown or has changed",
         "run `git ls-remote {url}` in a terminal and verify the key",
     ),
     (
         r"certificate (?:verification failed|problem|subject name)",
         UnreachableError,
-        "git does not trust the host's TLS certificate",
+        "git does not trust the server's TLS certificate",
         "check the host name; for a private CA, set `http.sslCAInfo` in your global git settings",
     ),
     (
@@ -77,14 +77,14 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
     (
         r"\[remote rejected\]|(?:is|was) archived",
         PushRefusedError,
-        "the git host refused the push",
-        "check the repository's permissions, rules and quota",
+        "the git server refused the push",
+        "check the repository's permissions, policies and quota",
     ),
     (
         r"(?:error:|HTTP) 4(?:03|13)|permission to .* denied|read.only|write access"
         r"|not (?:allowed|authorized) to",
         PushRefusedError,
-        "the git host refused access",
+        "the git server refused access",
         "give this machine's key or token read and write access to the repository",
     ),
     (
@@ -99,7 +99,7 @@ _CAUSES: tuple[tuple[str, type[GitError], str, str], ...] = (
         r"|cannot find repository",
         LoginError,
         "the git repository does not exist, or this login cannot see it",
-        "check the URL, or create an empty private repository at the host",
+        "check the URL, or create an empty private repository on the server",
     ),
     (
         r"mismatched algorithms|hash algorithm",

@@ -46,7 +46,7 @@ def create_ref(mirror: RemoteMirror) -> None:
     except PushRefusedError as error:
         if location.ref != DEFAULT_REF:
             raise
-        remedy = f"{error.remedy}; if the host accepts only branches, use URL#refs/heads/soma"
+        remedy = f"{error.remedy}; if the server accepts only branches, use URL#refs/heads/soma"
         raise PushRefusedError(error.problem, remedy) from error
 
 

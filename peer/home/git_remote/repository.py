@@ -169,8 +169,8 @@ class Repository:
                 )
             if self._list_loose_objects() - loose_objects:
                 raise _DumbProtocolError(
-                    'the host uses git\'s "dumb" HTTP protocol, whose downloads cannot be limited',
-                    "use an SSH URL, or a host with the smart protocol",
+                    'the server uses git\'s "dumb" HTTP protocol, whose downloads have no limit',
+                    "use an SSH URL, or a server with the smart protocol",
                 )
 
         try:

@@ -198,7 +198,7 @@ def _stop(chat: Chat, names: list[str]) -> str:
         for agent in list_agents(chat.peer)
         if agent.waiting_messages and (not names or agent.name in names)
     ]
-    lines = [f"More mail waits, so: {_control(chat, 'pause', queued)}"] if queued else []
+    lines = [f"More messages wait, so: {_control(chat, 'pause', queued)}"] if queued else []
     return "\n\n".join([_control(chat, "cancel", names), *lines])
 
 
@@ -214,7 +214,7 @@ def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
         if count := len(waiting) - len(kept):
             chat.save(drafts=kept)
             lines.append(f"Discarded {format_count(count, 'unsent message')}.")
-        lines.append("Only /pause keeps routines and mail from starting turns.")
+        lines.append("Only /pause keeps routines and messages from starting turns.")
     if action == "pause" and any(each.is_applied or each.order_id for each in outcomes):
         lines.append("Continue with /resume.")
     if action != "resume" and not names:

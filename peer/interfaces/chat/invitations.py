@@ -43,7 +43,7 @@ def invite_person(host: LocalPeer, name: str, code: str) -> None:
     require_user(host.caller, "invite a person")
     validate_name(name, "person")
     if name in get_args(Service):
-        raise UsageError(f"{name} is the name of a chat service", "give the person's name")
+        raise UsageError(f"{name} is the name of a chat provider", "give the person's name")
     if get_authorization(host).find_member(name):
         remedy = "choose another name; a member can be listed in `people` without an invitation"
         raise UsageError(f"{name} is the name of a present or former member", remedy)

@@ -69,7 +69,7 @@ def print_git_notes(share: str) -> None:
     if not is_git_url(share):
         return
     output.print_note(
-        "the git host sees who writes to whom, and anyone who can push can delete files; "
+        "the git server sees who writes to whom, and anyone who can push can delete files; "
         "use a private repository that holds nothing else"
     )
     if problem := describe_unattended_problem(share, build_rehearsal_environment()):

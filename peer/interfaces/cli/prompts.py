@@ -69,7 +69,7 @@ def warn_if_unmaskable(name: str, secret: str) -> None:
     if len(secret) < MIN_DISTINCT_CHARS:
         output.print_warning(
             f"a secret of under {MIN_DISTINCT_CHARS} characters cannot be masked reliably, so "
-            f"{name} may see it if the service repeats it"
+            f"{name} may see it if the server repeats it"
         )
 
 

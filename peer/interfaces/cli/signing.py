@@ -279,7 +279,7 @@ def obtain_default_secret(home: str, steward: str, option: str) -> keys.KeySecre
 
 def make_key_portable(ring: StewardKeys, steward: str, file: str | None) -> None:
     """Give a key that the keychain protects a passphrase, before it is copied off this machine."""
-    reason = "a copy must work without this keychain"
+    reason = "a backup must work without this keychain"
     ring.make_portable(
         lambda: (
             _read_given_passphrase(file) or ask_new_passphrase(steward, reason, "--passphrase-file")

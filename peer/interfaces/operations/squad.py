@@ -71,7 +71,7 @@ def _list_warnings(roster: Roster, squad: str, names: Sequence[str]) -> Iterator
     """Yield the reasons why mail to a squad will not reach its members."""
     namesake = roster.get_member(squad)
     if names and (squad == ALL or (namesake and namesake.active and not roster.is_owner(squad))):
-        yield f"the address {squad} is taken, so no mail reaches this squad; use another name"
+        yield f"the address {squad} is taken, so no message reaches this squad; use another name"
     members = [member for member in roster.members if member.name in names]
     machines = [*filter(None, map(roster.find_machine, members))]
     for first, second in combinations(machines, 2):

@@ -331,7 +331,7 @@ def list_key_items(peer: LocalPeer) -> Iterator[ActionItem]:
         text = f"no items or status updates are published, because {cause}"
         yield make_action_item(peer, "cluster_key", reason, text, remedy)
     for key, name in get_revived_keys(peer).items():
-        text = f"a replaced key of {name} is valid again, so mail to {name} is held back"
+        text = f"a replaced key of {name} is valid again, so messages to {name} are held back"
         remedy = f"{_RENEW}, or run `peer member revoke -- {key}` and admit {name} again"
         yield make_action_item(peer, "cluster_key", key, text, remedy)
     for name, neighbour in peer.home.neighbours.all().items() if auth.is_mailbox else ():

@@ -76,7 +76,7 @@ def _describe_work(peer: LocalPeer, agent: AgentSummary, now_ms: int, *, offline
     if _has_due_routine(peer, agent.name, now_ms):
         return f"a routine of {agent.name} is due"
     if agent.waiting_messages or _has_undelivered_mail(peer, agent.name, offline=offline):
-        return f"mail waits for {agent.name}"
+        return f"a message waits for {agent.name}"
     return f"{agent.name} was answering" if last_state == "busy" and agent.open_questions else ""
 
 

@@ -93,7 +93,7 @@ def create_link(
     warnings = [end.warning for end in ends if end.warning]
     if len(is_encrypted) > 1:
         warnings.append(
-            f"{is_encrypted[False]} is not encrypted, so the host of its shared folder can read "
+            f"{is_encrypted[False]} is not encrypted, so whoever runs its storage can read "
             f"the knowledge that {is_encrypted[True]} shares with it; direct messages stay "
             "encrypted"
         )

@@ -71,7 +71,7 @@ class CharterDraft:
 _FILE_HEADER = (
     "The charter sets the network's goals and what agents may do. Edit this file, then run:",
     "  peer charter sign FILE",
-    "Every section is optional. Anything that no rule restricts is allowed.",
+    "Every section is optional. Anything that no policy restricts is allowed.",
 )
 _SECTION_COMMENTS = {
     "values": ("The principles that guide the agents, one line each.",),
@@ -80,7 +80,7 @@ _SECTION_COMMENTS = {
         'has state = "retired" and may give a reason with reason = "…".',
     ),
     "policy": (
-        "Rules for agents. The first matching rule applies.",
+        "Policies for agents. The first matching policy applies.",
         "effect: send, publish, forward, run or *. kind: note, insight, … or *.",
         "verdict: allowed, approve (needs approval) or forbidden.",
         "The effect run covers tasks; its kind is a method such as agent or shell.",

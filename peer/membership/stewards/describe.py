@@ -248,7 +248,7 @@ def _describe_charter(body: Charter) -> Iterator[str]:
         yield collapse_whitespace(f"value: {value}")
     for number, rule in enumerate(body.policy, 1):
         note = "" if rule.verdict in STRICTNESS else " (unknown, so forbidden)"
-        yield f"rule {number}: {rule.effect} {rule.kind}: {rule.verdict}{note}"
+        yield f"policy {number}: {rule.effect} {rule.kind}: {rule.verdict}{note}"
     for budget in body.budgets:
         amount = Decimal(budget.amount) / (1_000_000 if budget.resource == "money" else 1)
         note = "" if budget.resource in ("money", "tokens") else " (unknown, so not enforced)"

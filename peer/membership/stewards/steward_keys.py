@@ -159,7 +159,7 @@ def back_up_steward(folder: str, identity: Identity, destination: str) -> str:
     protection = keys.read_protection(folder)
     if protection.keychain_entry and not protection.has_passphrase:
         raise UsageError(
-            "a copy of this key would be useless without this machine's keychain",
+            "a backup of this key would be useless without this machine's keychain",
             "run `peer steward backup DIR`, which asks for a passphrase",
         )
     copy = os.path.join(os.path.abspath(destination), os.path.basename(folder))

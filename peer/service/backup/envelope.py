@@ -45,7 +45,7 @@ class DamagedBackupError(SomaError):
     def __init__(self, detail: str) -> None:
         super().__init__(
             f"the backup is damaged or altered ({detail}), so nothing was changed",
-            "use another copy of it",
+            "use another backup",
         )
 
 
@@ -99,7 +99,7 @@ def read_envelope(file: IO[bytes], passphrase: str, target: IO[bytes]) -> None:
     except (pyrage.DecryptError, pyrage.IdentityError) as error:
         raise HumanNeededError(
             "the passphrase is wrong, or the backup's key is damaged; nothing was changed",
-            "try again, or use another copy of the backup",
+            "try again, or use another backup",
         ) from error
     file.seek(_DATA_OFFSET)
     step = 1 << 16

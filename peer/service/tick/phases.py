@@ -418,7 +418,7 @@ def _write_results(tick: Tick) -> None:
         report.state = "paused"
         if not authorization.halts:
             report.problems.append(
-                "paused: the charter is missing from the shared folder; any peer that has a copy "
+                "paused: the charter is missing from the shared folder; any peer that has it "
                 "will restore it in its next tick"
             )
     must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)

@@ -235,7 +235,7 @@ def _process_copies(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
                     problems += effects.apply_effects(peer, item_effects, received)
     except RuleError as error:
         _quarantine_contents(peer, pending, error)
-        return [f"rejected the lessons of {pending.author} under rule {error.rule}"]
+        return [f"rejected the lessons of {pending.author} under {error.rule}"]
     return problems
 
 

@@ -75,7 +75,7 @@ def verify_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
     document = verify.verify_document(data, trust)
     expected_path = layout.document_path(document.type, document.number, document.hash)
     if path != expected_path:
-        raise RuleError("AUTH-13", f"the file is a copy of {expected_path} under another name")
+        raise RuleError("AUTH-13", f"the file is a duplicate of {expected_path} under another name")
     return document
 
 

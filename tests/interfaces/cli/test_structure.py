@@ -14,7 +14,6 @@ import click
 import pytest
 
 from peer.home.extension_points import list_manifests
-from peer.interfaces import operations
 from peer.interfaces.cli import cli, commands, list_help_sections, main
 from peer.interfaces.operation import list_operations
 from tests.support.imports import list_imports
@@ -245,8 +244,7 @@ def test_help_all_lists_every_command_and_subcommand(peer: PeerCli) -> None:
             listed |= {" ".join([name, *verb.split()]) for verb in verbs[1].split(",")}
     # Modules and operations are read too, since the table of commands could omit one of them.
     expected = {module.name for module in pkgutil.iter_modules(commands.__path__)}
-    nouns = (module.name for module in pkgutil.iter_modules(operations.__path__))
-    expected |= {each.words for noun in nouns for each in list_operations(noun)}
+    expected |= {operation.words for operation in list_operations()}
     expected |= {
         path.removeprefix("peer ")
         for path, command in ALL_COMMANDS.items()

@@ -196,7 +196,7 @@ def _list_leak_risks(
     elif not _is_known_to(list_addresses(arguments, "to"), seen):
         yield _READ_OTHERS
     elif not all({*list_addresses(arguments, "cc")} <= mail.participants for mail in seen):
-        yield "its request has read mail that a recipient of a copy has not got"
+        yield "its request has read mail that a Cc recipient has not got"
     if "attachments" in arguments:
         yield "it has attachments"
 

@@ -169,7 +169,7 @@ def check_mailbox(
     try:
         with open_session(agent, connection) as session:
             for kind, loss in (
-                ("sent", "keeps no copy of its mails"),
+                ("sent", "does not save the mails that it sends"),
                 ("drafts", "leaves no drafts"),
             ):
                 if not session.find_special_folder(kind):

@@ -54,7 +54,7 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
 def _format_publication(publication: Publication) -> Iterator[str]:
     if publication.url is None:
         yield f"the work is on the branch {publication.branch} of {publication.remote}"
-        yield "that host is not GitHub, Gitea or Forgejo, so open a pull request on its site:"
+        yield "that server is not GitHub, Gitea or Forgejo, so open a pull request on its site:"
         yield f"  from {publication.branch} into {publication.base}"
     elif publication.is_new:
         yield f"opened {publication.url}"

@@ -115,7 +115,7 @@ def _list_pull_request_items(peer: LocalPeer, accepted: Sequence[Task]) -> Itera
             remedy = f"review and merge {row.url}"
         else:
             text = f"task {short_id} is on the branch {row.branch} of {row.remote}"
-            remedy = f"merge it into {row.base} on that host, then run `git pull`"
+            remedy = f"merge it into {row.base} on that server, then run `git pull`"
         text += f" ({one_line(task.text, 35)})"
         items[row.branch] = make_action_item(
             peer, "merge", short_id, text, remedy, task.since_ms, "info"

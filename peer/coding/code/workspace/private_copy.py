@@ -139,7 +139,7 @@ class _Saver:
             raise CopyError("a file was replaced while it was being saved")
         blocks = getattr(status, "st_blocks", status.st_size // 512)  # Windows has no such field.
         if status.st_size > 512 * blocks * MAX_EXPANSION + 4_096:
-            raise CopyError("setup left a sparse file, whose copies could fill the disk")
+            raise CopyError("setup left a sparse file, whose duplicates could fill the disk")
         self.unseen_links[status.st_ino] = self.unseen_links.get(status.st_ino, status.st_nlink) - 1
         self._add_entry(path, status, status.st_size, _read_chunks(file, status.st_size))
 

@@ -24,10 +24,12 @@ from peer.interfaces.formatting.terminal import wrap_line
 from soma_protocol.errors import SomaError
 
 _LABEL_COLUMNS = 11
-_EQUIPMENT = "gets no rules that git ignores, and no hooks, plugins, subagents or MCP servers"
+_EQUIPMENT = "gets no git-ignored instructions, and no hooks, plugins, subagents or MCP servers"
 
 SEND_COPIES_OPTION = click.option(
-    "--send-copies", is_flag=True, help="Send `copy` files and personal rules and skills, encrypted"
+    "--send-copies",
+    is_flag=True,
+    help="Send `copy` files and personal instructions and skills, encrypted",
 )
 
 
@@ -63,7 +65,7 @@ def describe_publication(task: TaskSummary) -> str:
     request = task.awaited_pull_request
     if request is None or request.is_behind:
         return ""
-    return request.url or f"pushed {request.branch}; open a pull request on your host's site"
+    return request.url or f"pushed {request.branch}; open a pull request on your git server's site"
 
 
 def print_run_details(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:

@@ -135,7 +135,7 @@ PULL_REQUEST_OPTION = click.option(
     default="",
     metavar="DIR",
     type=parse_path,
-    help="Work on a copy of this git repository",
+    help="Work on a clone of this git repository",
 )
 @click.option(
     "--uncommitted", is_flag=True, help="Start from your working tree, not your last commit"

@@ -149,7 +149,7 @@ class _Loader:
     def _check_reachable(self, path: str, folder: str = "") -> bool:
         self._remaining_visits -= 1
         if self._remaining_visits < 0:
-            self._report("limit", "further rules and skills", "there are too many files")
+            self._report("limit", "further instructions and skills", "there are too many files")
         elif is_conflict_copy(posixpath.basename(path)):
             self._report("invalid", path, f"it {CONFLICT_PROBLEM}")
         elif not self._source.is_unreachable(path, folder):

@@ -48,7 +48,7 @@ from peer.trust.policy import Action, list_own_machines
 
 MAX_SENT_BYTES = 4 << 20
 NOT_SENT = Lack(
-    "personal", "your personal rules and skills", "--send-copies sends them to other peers"
+    "personal", "your personal instructions and skills", "--send-copies sends them to other peers"
 )
 _ARCHIVE = "personal"  # In a task's directory.
 _REMOTE_CLIENT = "a2a"
@@ -71,7 +71,9 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
             )
         except GitError:  # A newer root can be announced before its commits have arrived.
             reason = "the worker could not read the submitter's commit"
-            repository.lacks.append(Lack("invalid", "the repository's rules and skills", reason))
+            repository.lacks.append(
+                Lack("invalid", "the repository's instructions and skills", reason)
+            )
     personal = Equipment()
     if task.origin.forbids(Action.USE_PRIVATE_FILES):
         return repository
@@ -85,7 +87,7 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
     if task.is_foreign and not task.options.send_copies:
         repository.lacks.append(NOT_SENT)
     repository.lacks += [
-        Lack(lack.kind, "a personal rule or skill", "it is unusable or too large")
+        Lack(lack.kind, "a personal instruction or skill", "it is unusable or too large")
         for lack in personal.lacks
     ]
     return Equipment(

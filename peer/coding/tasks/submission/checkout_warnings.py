@@ -46,7 +46,7 @@ _UNSENT_CONTENT = (
 )
 _NESTED_REPOSITORIES = "nested repositories are missing from the task's checkout"
 _UNCOMMITTED_ATTRIBUTES = (
-    "other peers cannot see uncommitted git filter rules, so new files that they cover would pass"
+    "other peers cannot see uncommitted git filters, so new files that they cover would pass"
     " through the shared folder unfiltered; commit these first"
 )
 _ENCRYPTED_FILES = "git-crypt files are encrypted and read-only in the task's checkout"

@@ -54,7 +54,7 @@ def select_repository(peer: LocalPeer, root: str | None, *, is_remote: bool) -> 
             return withheld
         raise UsageError(f"{error}; to run without this repository, pass --no-repo") from error
     if not is_remote:
-        return root, f"working on a copy of {shown} (--no-repo opts out)"
+        return root, f"working on a clone of {shown} (--no-repo opts out)"
     if not repository.git.query("ls-tree", repository.head, "--", CONFIG_FILE):
         if os.path.lexists(os.path.join(root, CONFIG_FILE)):
             return "", f"no repository is sent, because {CONFIG_FILE} is not committed; commit it"

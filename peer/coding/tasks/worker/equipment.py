@@ -75,7 +75,7 @@ def _write_files(attempt: Attempt) -> None:
             data = decode_bytes(content).annotate().encode() if path == SKILL_FILE else content
             write(f"skills/{name}/{path}", data, 0o700 if file.is_executable else 0o600)
             if content.startswith(LFS_POINTER) and not file.path.startswith("~"):
-                reason = "the copy of its skill has only the LFS pointer"
+                reason = "its skill has only the LFS pointer"
                 attempt.lacks.append(make_lack("invalid", file.path, reason))
 
 

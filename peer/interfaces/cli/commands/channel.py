@@ -50,12 +50,12 @@ command = PeerGroup(
     short_help="Connect a Telegram or Discord bot.",
     examples=["peer channel add telegram", "peer channel add discord --file ~/token.txt"],
 )
-@click.argument("service", metavar="SERVICE", type=click.Choice(get_args(Service)))
+@click.argument("service", metavar="PROVIDER", type=click.Choice(get_args(Service)))
 @click.option(
     "--file", metavar="F", type=expand_user_path, help="Read the token from this file; - is stdin"
 )
 def add_channel(invocation: Invocation, *, service: Service, file: str | None) -> None:
-    """Connect a bot on SERVICE, `telegram` or `discord`, to talk to your agents from a phone.
+    """Connect a bot on PROVIDER, `telegram` or `discord`, to talk to your agents from a phone.
 
     You are asked for the bot's token, and get a code to send to the bot. It then accepts only you,
     and the people whom you invite. This machine reads the chat from then on, so run the command on

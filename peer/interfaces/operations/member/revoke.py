@@ -169,12 +169,12 @@ def _describe_kept(subject: str, kept_until: int | None, *, is_stolen: bool) -> 
 
 def _describe_exposure(signing: SigningSession, after: DocumentCatalog) -> Iterator[str]:
     yield "its holder keeps:"
-    yield "  its mail and tasks, and everything published in the cluster so far"
+    yield "  its messages and tasks, and everything published in the cluster so far"
     yield from (
         f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure()
     )
     yield "  if it was your own machine, your notification URLs and bot token; replace them"
-    host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
+    host = "at the git server" if is_git_url(signing.identity.share) else "to the shared folder"
     ability = "delete" if is_encrypted(after) else "read and delete"
     yield f"also remove its access {host}, or it can still {ability} files"
     if is_encrypted(after):

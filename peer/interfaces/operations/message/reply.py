@@ -147,5 +147,5 @@ def erase(peer: LocalPeer, id: Id) -> Result[Erased | Cancelled]:
     else:
         lines = [f"{erasure.id} is erased; other peers delete it at their next tick"]
     if erasure.history == "truncated":
-        lines.append(Note("the git host keeps the content until it prunes unreachable objects"))
+        lines.append(Note("the git server keeps the content until it prunes unreachable objects"))
     return Result(erasure, lines)

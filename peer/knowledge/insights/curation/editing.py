@@ -85,8 +85,8 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
         )
     if is_external(peer, node.author):
         raise UsageError(
-            f"{short_id} comes from a linked cluster, whose text never becomes a rule; publish "
-            "your own insight with `peer knowledge add TEXT`"
+            f"{short_id} comes from a linked cluster, whose text never becomes a convention; "
+            "publish your own insight with `peer knowledge add TEXT`"
         )
     if not is_editable(body):
         raise UsageError(f"{short_id} was imported from a file; edit that file instead")

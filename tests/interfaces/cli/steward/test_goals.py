@@ -115,7 +115,7 @@ def test_edited_charter_draft_can_be_signed(peer: PeerCli) -> None:
         file.read_text().replace('"approve"', '"allowed"').replace("replaces = 1", "replaces = 2")
     )
     file.write_text(milder)
-    assert "removed: rule 1: publish insight: approve" in (
+    assert "removed: policy 1: publish insight: approve" in (
         peer("charter", "sign", str(file)).stderr
     )
 

@@ -178,7 +178,7 @@ class SavedCheckout:
             nonlocal free_bytes, tail
             free_bytes -= len(path) + len(chunk)
             if self._poll() > deadline_ms or free_bytes < 0:
-                raise CopyError("a copy would take too much time or disk space")
+                raise CopyError("copying would take too much time or disk space")
             if status.st_ctime_ns < self._started_ns or path.startswith(_CACHES):
                 return chunk
             if path.endswith(".pyc") or (b"\0" not in chunk and len(chunk) == status.st_size):

@@ -72,13 +72,15 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
     help="Wake it at an interval or a cron expression, or never",
 )
 @click.option("--web/--no-web", default=None, help="Let it read public web pages  [default: no]")
-@click.option("--budget", type=float, metavar="DOLLARS", help="Daily cost of its engine  [default: 5]")
+@click.option(
+    "--budget", type=float, metavar="DOLLARS", help="Daily cost of its engine  [default: 5]"
+)
 @click.option("--max-turns", type=int, metavar="N", help="Daily turns  [default: 100]")
 @click.option("--timeout", metavar="TIME", help="Longest turn  [default: 30m]")
 @click.option(
     "--export/--no-export",
     default=None,
-    help="Let its new insights, questions and mail cross links  [default: no]",
+    help="Let its new insights, questions and messages cross links  [default: no]",
 )
 @click.option(
     "--read-linked/--no-read-linked",
@@ -289,7 +291,7 @@ def remove_command(
     host = open_host(invocation, "remove agents")
     removal = plan_removal(host, name, fetch_presence)
     if removal.is_copy:
-        changes = [f"delete this machine's copy of the files, mail and turns of {name}"]
+        changes = [f"delete this machine's copy of the files, messages and turns of {name}"]
         confirm_changes(changes, ["it may be the last copy"], yes=yes, default=False, width=80)
     signing = open_steward(invocation, host, passphrase_file) if removal.member_keys else None
     remove_agent(host, removal, signing)

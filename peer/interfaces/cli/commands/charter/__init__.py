@@ -1,4 +1,4 @@
-"""Set the goals, values and rules for agents. Together they form a charter."""
+"""Set the goals, values and policies for agents. Together they form a charter."""
 
 from peer.interfaces.cli.groups import PackageGroup, PeerGroup
 

@@ -235,7 +235,7 @@ def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | Non
         )
     if removal.revoked and not far_ends:
         hints.append(f"if {cluster} has access to your shared folder, remove that too")
-    hints.append(f"{cluster} keeps its copies; no erasure or correction reaches them any more")
+    hints.append(f"{cluster} keeps what it has; no erasure or correction reaches that any more")
     value = {"cluster": cluster, "bridges": removal.bridges, "revoked": removal.revoked}
     summary = f"forwarding between {cluster} and {local.cluster} is no longer allowed"
     hints += format_unused_bridges(list_unused_bridges(invocation.home))
@@ -250,7 +250,7 @@ def _retire_far_end(folder: str, identity: Identity, *, may_wait: bool) -> Itera
     cluster = identity.reached_cluster
     is_announced = link_lifecycle.retire_identity(folder, must_announce=may_wait)
     if not identity.partner:
-        yield f"this machine has deleted {identity.address}, with its key and its copies"
+        yield f"this machine has deleted {identity.address}, with its key and its data"
     if is_announced:
         yield f"{cluster} learns of the removal at its next tick"
     elif may_wait:

@@ -169,7 +169,7 @@ def back_up_key(invocation: Invocation, dir: str, passphrase_file: str | None) -
     copy = back_up_steward(folder, identity, destination)
     lines = [
         f"the key of {identity.name} was copied to {copy}",
-        "keep the copy private; on a new machine, run `peer steward restore DIR`",
+        "keep the backup private; on a new machine, run `peer steward restore DIR`",
     ]
     output.print_committed(invocation, {"steward": identity.name, "copy": copy}, lambda: lines)
 

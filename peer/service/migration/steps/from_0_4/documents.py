@@ -68,7 +68,7 @@ def _name_lost_rules(charter: Json) -> Iterator[str]:
             yield f"the budget for {budget['resource']}"
     for rule in charter.get("policy", ()):
         if rule["effect"] in _REMOVED_EFFECTS and rule["verdict"] != "allowed":
-            yield f"the rule for {rule['effect']}"
+            yield f"the policy for {rule['effect']}"
 
 
 def _list_notes(peer: StoredPeer, document: Json) -> Iterator[str]:

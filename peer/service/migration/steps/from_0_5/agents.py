@@ -80,8 +80,8 @@ def _list_notes(agent: StoredPeer, old: Json, *, has_checklist: bool) -> Iterato
     has_rights = not has_sandbox or old["hosts"] or old["ports"] or old["repositories"]
     if has_rights and sum(bool(agent.find_host(name)) for name in agent.members) > 1:
         yield (
-            "mail and insights from a sandboxed agent, or that any agent wrote with 0.5, are "
-            "withheld until you accept the sender with `peer approve` or `accept_from`."
+            "messages and insights from a sandboxed agent, or that any agent wrote with 0.5, "
+            "are withheld until you accept the sender with `peer approve` or `accept_from`."
         )
     if agent.has_rows("turn WHERE outcome = 'running'"):
         yield "a turn was interrupted. If it is repeated, so are its commands."
@@ -94,7 +94,7 @@ def _list_notes(agent: StoredPeer, old: Json, *, has_checklist: bool) -> Iterato
     if machines := ", ".join(sorted(agent.list_own_machines() - {agent.find_host(agent.name)})):
         yield f"your other machines ({machines}) get a copy of it, with its directory."
     yield "you get the final text after a note, a schedule or a follow-up, unless it is NO_REPLY."
-    yield "mail and turns are kept for good, unless you set `keep_days`."
+    yield "messages and turns are kept for good, unless you set `keep_days`."
 
 
 def convert_tasks(host: StoredPeer) -> None:
