@@ -25,6 +25,7 @@ from tests.support.specification import read_specification
 if TYPE_CHECKING:
     from tests.conftest import Source
 
+CORE_CHAPTERS = {"core", "formats", "roles"}
 CODING_PARTS = ("code", "delegation", "forge", "handoff", "lessons", "pools", "sessions", "tasks")
 RULE_DEFINITION = re.compile(r"\*\*([A-Z]+-[0-9]+)\*\*")
 RULE_ID = re.compile(r"\b([A-Z]+-[0-9]+)\b")
@@ -43,7 +44,7 @@ def defined_rules(rules_text: str) -> set[str]:
 
 
 def test_chapters_of_the_specification_mirror_the_tree(root: Path) -> None:
-    expected = {"core", "engines", "channels"}
+    expected = {*CORE_CHAPTERS, "engines", "channels"}
     expected |= {
         f"extensions/{file.parent.name}" for file in root.glob("peer/extensions/*/__init__.py")
     }
@@ -51,7 +52,7 @@ def test_chapters_of_the_specification_mirror_the_tree(root: Path) -> None:
     directory = root / "tests/requirements"
     chapters = {file.relative_to(directory).with_suffix("") for file in directory.rglob("*.md")}
     assert {chapter.as_posix() for chapter in chapters} == expected
-    assert all((root / "peer" / name / "__init__.py").exists() for name in expected - {"core"})
+    assert all((root / "peer" / name / "__init__.py").exists() for name in expected - CORE_CHAPTERS)
 
 
 def test_every_specification_rule_is_defined_once(rules_text: str, defined_rules: set[str]) -> None:

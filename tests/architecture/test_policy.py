@@ -77,4 +77,5 @@ def test_every_action_is_enforced_somewhere(texts: dict[str, str]) -> None:
 
 
 def test_specification_has_the_table_of_the_policy(root: Path) -> None:
-    assert f"\n\n{format_policy_table()}\n\n" in (root / "SPEC.md").read_text(encoding="utf-8")
+    requirements = (root / "tests/requirements/core.md").read_text(encoding="utf-8")
+    assert f"\n\n{format_policy_table()}\n\n" in requirements

@@ -14,7 +14,7 @@ def read_specification(root: Path) -> str:
 
 
 def format_policy_table() -> str:
-    """Return the policy as the Markdown table that SPEC.md has."""
+    """Return the policy as the Markdown table that tests/requirements/core.md has."""
     words = {Verdict.ALLOW: "allow", Verdict.ASK: "ask", Verdict.DENY: "-"}
     rows = [["Action", *(party.value for party in Party)], ["---"] * (len(Party) + 1)]
     for exit_ in Exit:
