@@ -35,10 +35,10 @@ def options(
     lease: str | None,
     **values: Any,
 ) -> None:
-    """With --workers, NAME is a pool, whose token is reusable and valid for 30 days by default.
+    """With --workers, the token is reusable, and valid for 30 days by default.
 
-    `peer run --token-file` turns any container or batch job into a worker, which runs your tasks
-    and can do nothing else.
+    Note: `peer run --token-file` turns any container or batch job into a worker, which runs your
+    tasks and can do nothing else.
     """
     if workers is None and not lease:
         invite_member(invocation, **values)

@@ -33,9 +33,10 @@ def options(
     config: str | None,
     **values: Any,
 ) -> None:
-    """With a token from `peer member invite NAME --workers N`, it runs a pool worker instead.
+    """With a pool's token, it runs a worker instead.
 
-    That worker has a temporary home, needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
+    Note: The token comes from `peer member invite NAME --workers N`. That worker has a temporary
+    home, needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
     """
     token = os.environ.pop(_TOKEN_VARIABLE, None)  # No child process may inherit it.
     if (token is not None or token_file is not None) and not values["is_background"]:

@@ -41,7 +41,7 @@ _LEARNING_EXPLANATION = (
 @click.command(cls=ExtraOptions)
 @click.option("--no-learning", is_flag=True, help="Do not ask your sessions for lessons")
 def options(set_up: Callable[..., None], invocation: Invocation, /, **values: object) -> None:
-    """At a terminal, it offers to run `peer connect` too. --yes connects no new program."""
+    """--yes skips the offer to run `peer connect`."""
     set_up(invocation, **values)
 
 

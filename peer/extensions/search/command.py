@@ -31,10 +31,12 @@ from soma_protocol.errors import HomeError
 def index_knowledge(invocation: Invocation, download_only: bool) -> None:
     """Turn on semantic search: download the model and build the index.
 
-    The embedding model (90 MB) comes from huggingface.co and needs the `embed` extra. All peers of
-    this home are indexed, with the past of its agents, whose briefings then match by meaning too.
-    Ticks index new insights from then on. No text leaves this machine.
-    With the setting `memory.postgres`, the cluster shares its embeddings through that database.
+    The model (90 MB) comes from huggingface.co and needs the `embed` extra. No text leaves this
+    machine.
+
+    Note: All peers of this home are indexed, with the past of its agents, whose briefings then
+    match by meaning too. Ticks index new insights. With the setting `memory.postgres`, the cluster
+    shares its embeddings through that database.
     """
     errors: list[HomeError] = []
     identities = [] if download_only else invocation.identities(errors)

@@ -35,7 +35,7 @@ def add_goal(
 ) -> Result[Row]:
     """Add the goal ID, described by TEXT.
 
-    An ID always refers to the same goal; adding a retired ID reactivates it.
+    Adding a retired ID reactivates that goal.
 
     Args:
         scope: For a peer, a cluster or a region, instead of the network.

@@ -43,7 +43,7 @@ _SECRET_URLS = ("notify.urls", "ping.success")
 def show_settings(peer: PeerHandle) -> Result[list[Row]]:
     """List every setting with its value and meaning.
 
-    The source of each value is shown too, and at the end the path of settings.toml.
+    Note: The source of each value is shown too, and at the end the path of settings.toml.
     """
     rows = list(map(_to_row, settings.resolve_settings(peer.folder, os.environ)))
     ignored = settings.load_settings(peer.folder, os.environ).ignored_sections
@@ -68,7 +68,7 @@ def set_setting(
 ) -> Result[Row]:
     """Change one setting.
 
-    This sets NAME to VALUE in settings.toml, and leaves all other lines unchanged.
+    Note: All other lines of settings.toml stay unchanged.
 
     Args:
         peer: The peer.
@@ -146,8 +146,9 @@ def schedule(
     """Show or change when this peer syncs by itself.
 
     EVERY is an interval such as 5m, a cron expression, or `never`, which also stops the service.
-    One job in the system's scheduler checks all peers of this home every five minutes: a systemd
-    user timer or else cron on Linux, launchd on macOS, and Task Scheduler on Windows.
+
+    Note: One job in the system's scheduler checks all peers of this home every five minutes: a
+    systemd user timer or else cron on Linux, launchd on macOS, and Task Scheduler on Windows.
 
     Args:
         peer: The peer.

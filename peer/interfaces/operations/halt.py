@@ -38,8 +38,8 @@ def halt(
 ) -> Result[Row]:
     """Halt SCOPE (a peer, a cluster or a region), or the whole network if it is omitted.
 
-    Halted peers still receive messages, but process and send nothing until `peer resume`. With
-    --for, each peer resumes that long after the tick in which it saw the order.
+    Halted peers still receive messages, but process and send nothing. --for counts from the tick in
+    which each peer sees the halt.
 
     Args:
         reason: The reason, visible to all members.

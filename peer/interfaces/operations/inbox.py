@@ -37,9 +37,10 @@ def inbox(
 ) -> Result[list[Message]]:
     """List unread direct and broadcast messages: urgent ones first, then the oldest.
 
-    New messages are received first. Listing does not mark a message as read; `peer message show`,
-    `peer message reply` and --mark-read do. Published items are in `peer knowledge feed`. With
-    --json, the oldest comes first.
+    Listing marks nothing as read. With --json, the oldest comes first.
+
+    Note: New messages are received first. `peer message show` and `peer message reply` mark one as
+    read. Published items are in `peer knowledge feed`.
 
     Args:
         include_read: Include messages that were already read.

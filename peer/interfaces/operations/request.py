@@ -46,7 +46,8 @@ def list_requests(
 ) -> Result[Sequence[RequestSummary]]:
     """List the open and failed requests of all your machines.
 
-    Each says what it waits for. An agent sees its own requests, and those that it has started.
+    Note: Each says what it waits for. An agent sees its own requests, and those that it has
+    started.
 
     Args:
         include_finished: Also list those that are done or cancelled.
@@ -73,7 +74,7 @@ def list_requests(
 def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """Show a request, with what it waits for and what it has led to.
 
-    To add to it, or to correct it, use `peer message reply ID TEXT`.
+    Note: To add to it, or to correct it, use `peer message reply ID TEXT`.
     """
     warning = _prepare_view(peer)
     request = find_request(peer, id)
@@ -96,8 +97,10 @@ def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
 def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """Cancel a request, with the requests and tasks that it has started.
 
-    Its turn stops, and its approvals and reminders are withdrawn. Nothing is undone. If a machine
-    does not confirm within seconds, the cancellation stays pending, and the exit code is 4.
+    Nothing is undone. If a machine does not confirm within seconds, the cancellation stays pending,
+    and the exit code is 4.
+
+    Note: Its turn stops, and its approvals and reminders are withdrawn.
 
     Raises:
         NotFoundError: The ID is unknown.
@@ -112,7 +115,7 @@ def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
 def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     """Queue a failed request again.
 
-    The changes that it has already made are not repeated.
+    Its earlier changes are not repeated.
 
     Raises:
         NotFoundError: The ID is unknown.
@@ -125,8 +128,10 @@ def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
 def take_request(peer: LocalPeer, id: Id) -> Result[Claim]:
     """Claim a request that is offered.
 
-    The requester's machine confirms the first claim, and the request then arrives as a question.
-    If that takes more than seconds, the exit code is 4: do not start, and run this again later.
+    The exit code is 4 until the requester's machine confirms the claim; do not start before that.
+
+    Note: The first claim wins, and the request then arrives as a question. After exit code 4, run
+    this again later.
 
     Raises:
         NotFoundError: The ID is unknown.

@@ -47,8 +47,9 @@ def add_routine(
 ) -> Result[RoutineStatus]:
     """In an agent's turn, set a reminder or a recurring routine.
 
-    The agent is then woken with TEXT, and its final text goes to its owner. The owner must approve
-    a recurring routine, unless the owner's message has caused this turn.
+    The owner must approve a recurring routine, unless the owner's message has caused this turn.
+
+    Note: The agent is woken with TEXT, and its final text goes to its owner.
 
     Args:
         at: A local time such as "friday 09:00" or "2027-03-05 14:30", or a delay such as 2h.

@@ -55,14 +55,12 @@ def send(
 ) -> Result[Sent]:
     """Send TEXT to the comma-separated peers or squads TO, or to `all`.
 
-    A squad's question goes to one live member, and any other message to each member.
+    A squad's question goes to one live member, and any other message to each. `core@plant.eu` is a
+    peer in a linked cluster, and `core/shop` a session. You are notified if a message is not
+    received within a week, or before it expires.
 
-    Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
-    `core/shop`.
-
-    The message is delivered at once if the shared folder is reachable, and otherwise by a later
-    tick; it is never lost. The ID of each message is printed. You are notified if it is not
-    received within a week or before it expires. If it will wake no agent, the reason is printed.
+    Note: The message is delivered at once if the shared folder is reachable, and otherwise by a
+    later tick. With --wait answer, it is a question, and the answer is printed too.
 
     Args:
         kind: Kind of message.

@@ -24,8 +24,10 @@ from soma_protocol.page import ALL
 def add_members(signing: SigningSession, squad: str, names: Sequence[str]) -> Result[Row]:
     """Add machines or agents to a new or existing squad.
 
-    Its machines trust each other and share tasks. An agent gets the squad's mail and insights, but
-    keeps the trust of its own machine. The squad's name is an address for `peer send`.
+    Its machines trust each other and share tasks. An agent gets the squad's messages and insights,
+    but keeps its machine's trust.
+
+    Note: The squad's name is an address for `peer send`.
     """
     changed, _ = signing.retry_on_conflict(lambda: update_squad(signing, squad, names, add=True))
     return _report(signing, squad, changed)

@@ -39,9 +39,10 @@ def delegate(
 ) -> Result[Row]:
     """Let other stewards sign for a region or a cluster.
 
-    As SCOPE, write a region as '*.eu' and a cluster as lab.eu. Delegates cannot delegate further.
-    A new delegation for SCOPE replaces the previous one. You sign the former delegates' documents
-    again, except their approvals.
+    SCOPE is a region such as '*.eu' or a cluster. Delegates cannot delegate further. A new
+    delegation replaces the previous one.
+
+    Note: You sign the former delegates' documents again, except their approvals.
 
     Args:
         to: The delegate, as printed by `peer steward create`.

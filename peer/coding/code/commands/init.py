@@ -39,15 +39,13 @@ _CHANGES = {"created": "Wrote", "extended": "Added the commands to", "unchanged"
 def initialize(invocation: Invocation, directory: str, draft: bool, engine: str) -> None:
     """Try a repository's setup and check, and write .peer.toml.
 
-    The commands in the file, or else detected ones, run in the sandbox on your last commit, and
-    again with each main package broken. Detected commands are written even if they fail, so
-    that you can correct them. Tasks use the file once you have committed it.
+    Tasks use the file once you commit it. The exit code is 1 if the commands fail, miss a
+    deliberate break or are absent, and 6 if this machine lacks a program, a registry, the sandbox
+    or an approval.
 
-    An agent can draft the commands from your workflows and guides. Its draft is shown, and is
-    written only if it passes and notices each break.
-
-    The exit code is 1 if the commands fail, miss a break or are absent, and 6 if this machine lacks
-    a program, a registry, the sandbox or an approval.
+    Note: The commands in the file, or else detected ones, run in the sandbox on your last commit,
+    and again with each main package broken. Detected commands are written even if they fail. An
+    agent's draft is written only if it passes and notices each break.
     """
     peer = invocation.open_context()
     result = _run_initializer(peer, directory, engine, draft=draft, asks=is_interactive(invocation))

@@ -53,13 +53,13 @@ def merge(
 ) -> None:
     """Merge done tasks into your branch.
 
-    Without ID, all done tasks are merged; otherwise these and their predecessors. Their commits are
-    replayed with your identity and checked. A branch is skipped after a conflict or failed check,
-    or if the tasks have changed since `peer task diff` showed them. Results that are not "checked",
-    and files such as hooks, need your acceptance; at a terminal, you are asked about each.
+    Without ID, all done tasks are merged; otherwise these and their predecessors. A branch is
+    skipped after a conflict or failed check, or if its tasks have changed since `peer task diff`.
 
-    Inside a repository that has tasks, those of other repositories are merged only by ID.
-    A task from `peer do --uncommitted` changes only your files, unless you have since committed.
+    Note: The commits are replayed with your identity and checked. Results that are not "checked",
+    and files such as hooks, need your acceptance; a terminal asks about each. Inside a repository
+    that has tasks, those of other repositories are merged only by ID. A task from `peer do
+    --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_context()
     prefixes = [prefix.lower() for prefix in ids]

@@ -46,8 +46,10 @@ def read_diff(
 ) -> Result[TaskDiff]:
     """Show the change of one task, or of all tasks that can be merged.
 
-    It ends with the evidence, changed tests and the files that need your acceptance. Control
-    characters appear as codes such as <1b>, so the output is for reading, not for `git apply`.
+    The output is not for `git apply`.
+
+    Note: Control characters appear as codes such as <1b>. It ends with the evidence, changed tests
+    and the files that need your acceptance.
 
     Args:
         stat: List the changed files without their patches.
@@ -163,9 +165,10 @@ def merge_tasks(
 def rebase_tasks(peer: LocalPeer, id: Id = "", *, into: Branch = "") -> Result[list[TaskSummary]]:
     """Rebuild unmerged tasks on your latest commit.
 
-    A task that conflicts with it, or fails its check, goes back to its agent. With ID, only the
-    tasks with the same branch and coordinator are rebuilt. A task from `peer do --uncommitted`
-    needs its ID, and gets your current working tree.
+    A task that conflicts or fails its check goes back to its agent.
+
+    Note: With ID, only the tasks with the same branch and coordinator are rebuilt. A task from
+    `peer do --uncommitted` needs its ID, and gets your current working tree.
 
     Args:
         into: Move the tasks to this branch.
@@ -218,8 +221,9 @@ def fetch_task(
 ) -> Result[FetchResult]:
     """Copy the commits and files that a task produced.
 
-    Commits go on a branch of the task's repository. Existing branches and files are never
-    overwritten.
+    Existing branches and files are never overwritten.
+
+    Note: Commits go on a branch of the task's repository.
 
     Args:
         into: Another clone, or a folder for files  [this folder]

@@ -28,8 +28,9 @@ from peer.platform.terminal import is_terminal
 def login(invocation: Invocation, source: str) -> None:
     """Verify a token from standard input or a prompt, and store it for a repository's server.
 
-    It replaces the token for all repositories on that server. Polls and pull requests that were
-    waiting for it continue at once.
+    It replaces the token for all repositories on that server.
+
+    Note: Polls and pull requests that were waiting for it continue at once.
     """
     peer = invocation.open_peer().local
     require_user(peer.caller, "store a forge's token")

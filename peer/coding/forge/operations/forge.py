@@ -55,12 +55,12 @@ def watch(
 ) -> Result[Row]:
     """Turn a repository's labelled issues into pull requests.
 
-    Run this on one machine that stays on. It polls every minute, starting with the issues that have
-    the label already. The repository is the current one, a clone, or a URL, which is cloned for
-    you. Repeating the command replaces all of its options.
+    Run it on one machine that stays on, which polls every minute. Only labels set by trusted
+    accounts, or those with write access, count. Repeating the command replaces all of its options.
 
-    Only a trusted person's label counts, and accounts with write access are trusted. Closing an
-    issue or removing its label cancels its task.
+    Note: It starts with the issues that have the label already. The repository is the current one,
+    a clone, or a URL, which is cloned for you. Closing an issue or removing its label cancels its
+    task.
 
     Args:
         label: Label of the issues.

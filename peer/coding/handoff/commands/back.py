@@ -31,8 +31,10 @@ from soma_protocol.records import replace
 def back(invocation: Invocation, id: str, *, markers: bool, no_wait: bool, yes: bool) -> None:
     """Take back the files and the turns of a handoff.
 
-    Its agent is stopped, and its work is merged with your later edits as uncommitted changes. You
-    confirm the diff first. After a conflict, nothing changes unless you add --markers.
+    The work is merged with your later edits as uncommitted changes. After a conflict, nothing
+    changes without --markers.
+
+    Note: Its agent is stopped, and you confirm the diff first.
     """
     peer = invocation.open_context()
     try:

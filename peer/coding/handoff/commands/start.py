@@ -61,11 +61,11 @@ def start(
 ) -> None:
     """Hand this repository's session to PEER, with TEXT as a note.
 
-    PEER is one of your machines or a member of your squad. The default is another of your machines,
-    and otherwise this one. The same agent program continues if it can, unless it has reached its
-    usage limit. Nothing is sent before you confirm, and your files stay as they are.
+    The default PEER is another of your machines, or else this one.
 
-    Inside a session, type `!peer handoff --yes`. It needs no model call.
+    Note: PEER is one of your machines or a member of your squad. The same agent program continues
+    if it can, unless it has reached its usage limit. Nothing is sent before you confirm, and your
+    files stay as they are. Inside a session, type `!peer handoff --yes`, which needs no model call.
     """
     waiting = WaitOptions(validate_timeout(timeout), for_start=wait_start)
     if not text and " " in on:

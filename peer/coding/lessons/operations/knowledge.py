@@ -44,12 +44,13 @@ def import_files(
 ) -> Result[ImportResult]:
     """Save the sections of Markdown files as insights.
 
-    PATH can be CLAUDE.md, AGENTS.md or any other notes, or a directory of them, except an agent's
-    memory. An insight applies to the repository that its file belongs to, and only your machines
-    can read it until you run `peer knowledge share`. Importing a path again supersedes what has
-    changed and retracts what is gone; without options, it uses the earlier ones. Rules keep their
-    directory and globs. Sections with secrets, symbolic links and files that are only referenced
-    with @ are skipped.
+    Only your machines can read them until `peer knowledge share`. Importing PATH again supersedes
+    what has changed and retracts what is gone. Sections with secrets, symbolic links and files
+    referenced with @ are skipped.
+
+    Note: PATH can be CLAUDE.md, AGENTS.md, other notes or a directory of them, except an agent's
+    memory. An insight applies to the repository of its file, and instructions keep their directory
+    and globs. Without options, a repeated import uses the earlier ones.
 
     Args:
         peer: The author.
@@ -113,8 +114,9 @@ def export_files(
 ) -> Result[ExportResult]:
     """Write the current insights as Markdown files.
 
-    DIR gets one file per repository and squad, including the lessons that only your machines can
-    read. A later export replaces these files and leaves all others alone. An import ignores them.
+    DIR gets one file per repository and squad, including private lessons.
+
+    Note: A later export replaces these files and leaves all others alone. An import ignores them.
 
     Raises:
         UsageError: The directory cannot be written, or another file is in the way.

@@ -68,9 +68,11 @@ def command(
 ) -> None:
     """Connect AGENT to the network; without AGENT, connect every installed agent.
 
-    This installs tools, hooks and instructions, and schedules a sync every five
-    minutes. An agent acts for you, through this machine's peer: it shares your tasks and trust, but
-    cannot review, merge, change settings or act as a steward.
+    The agent shares your tasks and trust, but cannot review, merge, change settings or act as a
+    steward.
+
+    Note: This installs tools, hooks and instructions, and schedules a sync every five minutes. The
+    agent acts for you, through this machine's peer.
     """
     if print_config:
         _print_mcp_config(invocation)

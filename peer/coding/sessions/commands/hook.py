@@ -34,11 +34,11 @@ MONITOR_EVENT = "Monitor"
 def command(invocation: Invocation, event: str) -> None:
     """Handle a hook event from an agent CLI; `peer connect` installs these hooks.
 
-    The event's JSON is read from stdin and the response, if any, is written to stdout. A new
-    session gets a briefing and the conventions, and prompts and tool calls get relevant
-    insights. A turn is extended for new messages or to ask for a lesson, and a halted agent's tool
-    calls are denied. The event Monitor keeps the command running, to print a line whenever the
-    session should wake.
+    Note: The event's JSON is read from stdin and the response, if any, is written to stdout. A new
+    session gets a briefing and the conventions, and prompts and tool calls get relevant insights. A
+    turn is extended for new messages or to ask for a lesson, and a halted agent's tool calls are
+    denied. The event Monitor keeps the command running, to print a line whenever the session should
+    wake.
     """
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)

@@ -26,9 +26,10 @@ _OUT_OF_DATE = (
 def list_live(peer: LocalPeer) -> Result[list[Session]]:
     """List the open agent sessions of all machines in the cluster.
 
-    Use an address to message one session: `peer send desktop/shop TEXT`. The latest heartbeats are
-    read first, for at most two seconds. If a machine goes offline, its sessions disappear within
-    six minutes.
+    Those of an offline machine disappear within six minutes.
+
+    Note: Use an address to message one session: `peer send desktop/shop TEXT`. The latest
+    heartbeats are read first, for at most two seconds.
     """
     is_current = False
     with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.

@@ -170,18 +170,17 @@ PULL_REQUEST_OPTION = click.option(
 def command(invocation: Invocation, **values: Any) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
-    The command prints the task's ID. At a terminal, it then waits until the task is accepted and
-    setup and check pass on your commit; Enter skips that. The task survives crashes and reboots.
-    `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
+    An agent works in a sandbox on a clone of the current git repository, on your other machines if
+    you have any. The task's first line is announced to your cluster. With --plan, --on, --squad and
+    --check are defaults.
 
-    Agents, checks and shell tasks run in a sandbox that hides your files. An agent works on a copy
-    of the current git repository, on your other machines if you have any, and otherwise here. Give
-    a task other input with --repo or --attach.
+    Note: The command prints the task's ID. At a terminal, it then waits until the task is accepted
+    and setup and check pass on your commit; Enter skips that. The task survives crashes and
+    reboots. `sleep 5 seconds`, `echo TEXT` and `noop` need no agent. The sandbox hides your files,
+    also from checks and shell tasks.
 
-    A plan has a [[task]] table for each task, with the keys name, text and optionally
-    after = ["NAME"]. --on, --squad and --check set its defaults, and --attach adds to each task.
-
-    The first line of an agent's task is announced to your cluster, unless you add --private.
+    Note: A plan has a [[task]] table for each task, with the keys name, text and optionally after =
+    ["NAME"]. --attach adds to each task.
     """
     if get_agent_name(Caller()) != TURN_PROGRAM:
         names = [option for name, option in _CONTRADICT_ISSUE.items() if values[name]]

@@ -44,10 +44,10 @@ def add_skill(
 ) -> None:
     """Approve a new or changed skill for SQUAD, as a steward.
 
-    PATH is a Markdown file, or a folder with a SKILL.md, after which the skill is named. Only that
-    one file is shared. Every member of the cluster can read it.
+    PATH is a Markdown file, or a folder of which only SKILL.md is shared. Every member can read it.
 
-    To propose a skill, send the file to a steward with `peer send NAME TEXT --attach FILE`.
+    Note: The skill is named after PATH. To propose a skill, send the file to a steward with `peer
+    send NAME TEXT --attach FILE`.
     """
     skill = read_skill_file(squad, path, skill_name)
     signing = open_signing(invocation, passphrase_file)

@@ -29,8 +29,8 @@ from peer.interfaces.formatting import output
 def command(invocation: Invocation, idle_id: int) -> None:
     """Run pending tasks until none is left.
 
-    You rarely need this command: `peer do` and every tick start a worker automatically.
-    It also stays to keep the machine awake while tasks are delayed or on other peers.
+    Note: You rarely need this command: `peer do` and every tick start a worker automatically. It
+    also stays to keep the machine awake while tasks are delayed or on other peers.
     """
     folder, identity = invocation.identity()
     previous_handler = signal.signal(signal.SIGTERM, lambda *_: begin_process_departure())

@@ -39,10 +39,8 @@ def show_engines(
 ) -> Result[Json]:
     """Show the engines and skills that can run tasks on this machine.
 
-    Add another program as an engine with `peer config set engines.NAME COMMAND`.
-
-    A skill is a folder with a SKILL.md in the Agent Skills format, which Claude Code and Codex also
-    use. Run one with `peer do --method NAME TEXT`.
+    Note: Add another program as an engine with `peer config set engines.NAME COMMAND`. A skill is a
+    folder with a SKILL.md in the Agent Skills format. Run one with `peer do --method NAME TEXT`.
 
     Args:
         retry: End pauses, release the reserve and retry tasks.

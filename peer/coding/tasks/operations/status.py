@@ -27,7 +27,7 @@ def report_work(
 ) -> Result[WorkReport]:
     """Summarize recent tasks, costs and open issues.
 
-    The report begins with questions and failures, and lists the tasks that can be merged. If
+    Note: The report begins with questions and failures, and lists the tasks that can be merged. If
     it is not up to date, its first line says so.
 
     Args:

@@ -61,7 +61,7 @@ def list_tasks(
 ) -> Result[list[TaskSummary]]:
     """List unfinished, failed and unmerged tasks, newest first.
 
-    A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
+    Note: A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
 
     Args:
         everything: Include finished and cancelled tasks.
@@ -141,7 +141,7 @@ def _get_review_details(peer: LocalPeer, task: Task) -> Row:
 def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
     """Show the details of a task.
 
-    These include its state, attempts, events, cost, notes, files and result.
+    Note: These include its state, attempts, events, cost, notes, files and result.
     """
     if is_agent_home(peer.home):
         from peer.coding.tasks.turns import control
@@ -173,8 +173,8 @@ def read_log(
 ) -> Result[list[str]]:
     """Print the last lines of a task's log, or follow it live.
 
-    With --follow, another peer sends its output while you watch. Ctrl-C leaves the task running.
-    To talk to its agent too, use `peer task attach`.
+    Note: With --follow, another peer sends its output while you watch. Ctrl-C leaves the task
+    running. To talk to its agent too, use `peer task attach`.
 
     Args:
         lines: Number of lines.
@@ -227,7 +227,7 @@ def answer_task(
 ) -> Result[TaskSummary]:
     """Answer the question of a task's agent with TEXT.
 
-    The agent resumes its work and receives TEXT.
+    Note: The agent resumes its work and receives TEXT.
     """
     [task] = start_worker_for(peer, [_submit(peer, id, "answer", text, chat_message=chat_message)])
     return Result(task, [format_change(task, "continues with your answer")])
@@ -243,8 +243,9 @@ def reject_task(
 ) -> Result[TaskSummary]:
     """Reject a result or a plan, with TEXT as feedback.
 
-    The agent resumes its work and receives TEXT. A done task can be rejected until you merge it;
-    it then gets a follow-up commit.
+    A done task can be rejected until you merge it.
+
+    Note: The agent resumes its work and receives TEXT. A done task gets a follow-up commit.
     """
     from peer.coding.tasks.submission.drafts import reject_draft
 
@@ -270,8 +271,9 @@ def cancel_task(
 ) -> Result[list[TaskSummary]]:
     """Cancel a task, or dismiss one that failed.
 
-    An agent that is running the task is terminated. A running handoff keeps its work to be taken
-    back; cancel it again to discard that.
+    A running handoff keeps its work until you cancel it again.
+
+    Note: An agent that is running the task is terminated.
 
     Args:
         reason: The reason for cancelling the task.
@@ -320,7 +322,7 @@ def retry_task(
 ) -> Result[list[TaskSummary]]:
     """Restart a task that failed, was cancelled or could not start.
 
-    Tasks that failed only because they depended on this one are restarted too.
+    Note: Tasks that failed only because they depended on this one are restarted too.
 
     Args:
         plan: Apply to all tasks of this task's plan.
@@ -355,8 +357,9 @@ def move_tasks(
 ) -> Result[list[TaskSummary]]:
     """Give all your unmerged tasks on one coordinator to another.
 
-    Finished work is kept, and running attempts continue. A task that was submitted with --on
-    then runs on the new peer.
+    Finished work is kept, and running attempts continue.
+
+    Note: A task that was submitted with --on then runs on the new peer.
 
     Args:
         source: The current coordinator.

@@ -16,5 +16,5 @@ from peer.interfaces.cli.options import ExtraOptions
     "--repo", "repos", multiple=True, metavar="PATH", help="Let it add tasks in a repository"
 )
 def options(add_agent: Callable[..., None], invocation: Invocation, /, **values: Any) -> None:
-    """--repo can be repeated too. It replaces its earlier list, and `none` empties that."""
+    """--repo is repeatable in the same way."""
     add_agent(invocation, **values)

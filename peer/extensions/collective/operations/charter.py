@@ -42,9 +42,11 @@ from peer.interfaces.sending import report_sent
 def propose(peer: LocalPeer, key: str, value: str, *, reason: Reason = "") -> Result[Sent]:
     """Put VALUE for KEY to the vote of your team's agents.
 
-    KEY is any one word. The proposal passes once more than half of the voters have voted yes, and
-    lapses after 24 hours. A voter's proposal counts as its yes. The decision is shown in every
-    later turn. It cannot change goals, values or permissions.
+    It passes with more than half of the voters, and lapses after 24 hours. It cannot change goals,
+    values or permissions.
+
+    Note: KEY is any one word. A voter's proposal counts as its yes. The decision is shown in every
+    later turn.
 
     Args:
         reason: Why the others should agree.
@@ -77,8 +79,10 @@ def vote(
 ) -> Result[Sent]:
     """Publicly vote on a proposal from `peer charter vote list`.
 
-    A vote is signed and final, and repeating it is safe. Conflicting votes would void each other,
-    so the command refuses them.
+    A vote is final.
+
+    Note: Repeating it is safe. Conflicting votes would void each other, so the command refuses
+    them.
 
     Raises:
         NotFoundError: The id is unknown.
@@ -99,8 +103,8 @@ def list_votes(
 ) -> Result[list[ProposalStatus]]:
     """List open, agreed and recent proposals as of your last tick.
 
-    open: vote with `peer charter vote cast ID yes|no`. agreed: the decision stands. rejected: too
-    many voted no. lapsed: it was undecided after 24 hours. vetoed: by `peer approve ID --deny`.
+    Note: open: vote with `peer charter vote cast ID yes|no`. agreed: the decision stands. rejected:
+    too many voted no. lapsed: it was undecided after 24 hours. vetoed: by `peer approve ID --deny`.
     outdated: another decision on its key stands. untrusted: its author is not in your team.
 
     Args:

@@ -99,11 +99,11 @@ def command(
 ) -> None:
     """List the approvals that wait for a decision, or approve each ID.
 
-    A decision covers exactly the content that the list shows, with your corrections. If that
-    content changes, the approval gets a new ID. A steward's approval is signed with their key.
+    A decision covers exactly the listed content, with your corrections. Without --max and --any,
+    --always asks about each field at a terminal, and elsewhere allows exactly these values.
 
-    Without --max and --any, --always asks about each field at a terminal, and elsewhere allows
-    exactly these values.
+    Note: If the content changes, the approval gets a new ID. A steward's approval is signed with
+    their key.
     """
     is_changed = bool(assignments or edit or always or max_fields or any_fields)
     if (is_changed or deny or reason) and (show or not ids):

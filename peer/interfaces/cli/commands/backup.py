@@ -25,9 +25,11 @@ _SHORT_PASSPHRASE_CHARS = 12
 def command(invocation: Invocation, file: str, passphrase_file: str | None) -> None:
     """Write the home, its keys and secrets, and the agents' directories to one encrypted file.
 
-    Agents can go on working meanwhile. An earlier backup at FILE is replaced only by a complete
-    one. The command names all that it leaves out, such as granted folders. It exits with 1 if a
-    file could not be stored. `peer restore FILE` brings the contents back.
+    Granted folders are left out. Exits with 1 if a file could not be stored.
+
+    Note: Agents can go on working meanwhile. An earlier backup at FILE is replaced only by a
+    complete one. The command names all that it leaves out. `peer restore FILE` brings the contents
+    back.
     """
     passphrase = obtain_backup_passphrase(passphrase_file, is_new=True)
     report = write_backup(invocation.home, file, passphrase, SystemClock(), SystemEntropy())

@@ -88,9 +88,11 @@ def command(
 ) -> None:
     """In an agent's turn, call one of its connections, and print the reply's body.
 
-    With only the name of an MCP server or a mailbox, list its tools. The exit code is 1 if the call
-    fails or the service reports an error, and 6 if the call waits for the owner. A later turn then
-    gets the result as an answer, and a command that exits with that 6 has not failed.
+    Without a tool, list those of an MCP server or a mailbox. The exit code is 1 if the call fails
+    or the server reports an error, and 6 if it waits for the owner.
+
+    Note: A later turn then gets the result as an answer, and a command that exits with that 6 has
+    not failed.
     """
     peer = invocation.open_context()
     if withdraw is not None and connection is None and data is None:

@@ -57,9 +57,10 @@ command = PeerGroup(
 def add_channel(invocation: Invocation, *, service: Service, file: str | None) -> None:
     """Connect a bot on PROVIDER, `telegram` or `discord`, to talk to your agents from a phone.
 
-    You are asked for the bot's token, and get a code to send to the bot. It then accepts only you,
-    and the people whom you invite. This machine reads the chat from then on, so run the command on
-    one that stays on.
+    Run it on a machine that stays on.
+
+    Note: You are asked for the bot's token, and get a code to send to the bot. It then accepts only
+    you, and the people whom you invite.
     """
     if click.get_current_context().args:
         raise UsageError("a token is not taken as an argument", "leave it out, or use --file")
@@ -73,8 +74,8 @@ def add_channel(invocation: Invocation, *, service: Service, file: str | None) -
 def invite(invocation: Invocation, *, name: str) -> None:
     """Print a code with which a colleague joins the bot as NAME. It works once, for three days.
 
-    They can then ask the agents that have NAME in `people` in their agent.toml, and decide the
-    calls of the connections that have it in `approvers`. They need no machine of their own.
+    Note: They can then ask the agents that have NAME in `people` in their agent.toml, and decide
+    the calls of the connections that have it in `approvers`. They need no machine of their own.
     """
     host = _open_host(invocation)
     if not (bots := list_bots(host)):
@@ -164,7 +165,9 @@ def _format_person(person: Row) -> str:
 def remove_channel(invocation: Invocation, *, name: str) -> None:
     """Disconnect the bot NAME, `telegram` or `discord`, or remove the invited person NAME.
 
-    A bot's stored token is deleted from this machine. A person's open requests are cancelled.
+    A person's open requests are cancelled.
+
+    Note: A bot's stored token is deleted from this machine.
     """
     host = _open_host(invocation)
     for service in get_args(Service):

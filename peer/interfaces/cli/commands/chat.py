@@ -22,10 +22,10 @@ _CACHE_ENTRIES = 200  # Each change of a database makes the chat read the stewar
 def command(invocation: Invocation, name: str) -> None:
     """Talk to your agent NAME, on this machine or another.
 
-    You see its steps, and answer its questions and approvals in place. /help lists the commands.
-    Ctrl-C offers to cancel the turn, and Ctrl-D leaves it running.
-
     Without a terminal, or with --json, each line of stdin is a message that waits for its answer.
+
+    Note: You see its steps, and answer its questions and approvals in place. /help lists the
+    commands. Ctrl-C offers to cancel the turn, and Ctrl-D leaves it running.
     """
     from peer.interfaces.terminal.agent import AgentConversation, find_agent
     from peer.interfaces.terminal.view import is_interactive, run_view

@@ -37,9 +37,10 @@ SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
 def command(invocation: Invocation, fix: bool) -> None:
     """Check the shared folder, permissions, keys, database, clock and installed commands.
 
-    Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, and
-    the parts that `peer setup` installs. Exits with 0 if there is no problem, 5 for a problem with
-    the shared folder, and 1 otherwise.
+    Exits with 5 for a problem with the shared folder, and 1 for any other.
+
+    Note: Each problem is shown with its fix. --fix corrects the permissions of the home, and the
+    parts that `peer setup` installs.
     """
     fix_results: list[FixResult] = []
     if fix:

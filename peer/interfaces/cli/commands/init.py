@@ -42,8 +42,10 @@ def command(
 ) -> None:
     """Create a network in DIR, with an inbox for you that syncs automatically.
 
-    DIR is a new or empty folder that all your machines can reach, or the URL of a private git
-    repository; it defaults to the current folder. You get the key that admits members, and are
+    DIR is a new or empty folder, by default the current one, or the URL of a private git
+    repository.
+
+    Note: All your machines must be able to reach DIR. You get the key that admits members, and are
     asked for a passphrase if the system has no keychain to protect it.
     """
     share = parse_shared_folder(dir or invocation.network or ".")

@@ -70,16 +70,14 @@ def command(
 ) -> None:
     """Add a peer on this machine and ask to be admitted to the network in DIR.
 
-    DIR is a shared folder, a git URL or a NATS URL. With --fingerprint or a code, only that network
-    is accepted; otherwise the one in DIR is trusted on first use. Joining again is safe: it keeps
-    the key and updates the location of DIR.
+    DIR is a folder, a git URL or a NATS URL. Without --fingerprint or a code, the network is
+    trusted on first use. Joining again keeps the key and updates DIR. Syncs are scheduled only with
+    a code, for a lost home, or by --every.
 
-    Without --name, a terminal asks for an invitation code. With a code, DIR defaults to the current
+    Note: Without --name, a terminal asks for a code. With a code, DIR defaults to the current
     folder, and the inviter's machine admits the peer: within seconds while it is on, and otherwise
-    later by itself. Automatic syncs are scheduled only with a code, for a lost home, or by --every.
-
-    --rekey alone replaces this machine's key, which stays in use until the new one is admitted;
-    nothing is lost. If the home and its key are gone, give DIR and --name too.
+    later by itself. After --rekey, the old key stays in use until the new one is admitted. If the
+    home and its key are gone, give DIR and --name too.
     """
     if rekey and not (dir or name or root or code or every):
         _rekey(invocation, is_compromised=compromised)

@@ -13,7 +13,7 @@ from peer.interfaces.mcp.main import serve_stdio
 def command(invocation: Invocation) -> None:
     """Run an MCP server for an agent on stdin and stdout.
 
-    A Model Context Protocol client starts this command. The tools let the agent exchange messages,
-    search knowledge and manage tasks as this peer.
+    Note: A Model Context Protocol client starts this command. The tools let the agent exchange
+    messages, search knowledge and manage tasks as this peer.
     """
     serve_stdio(invocation)

@@ -55,9 +55,10 @@ def command(
 ) -> None:
     """Bring back the home and the agents in a file of `peer backup`, on an empty machine.
 
-    Nothing is overwritten. Everything stays paused until you have seen the agents' rules and have
-    confirmed that the old machine is off. To do that later, run this without FILE. A missing
-    shared folder is then created again, and --network names a new place for it.
+    Everything stays paused until you confirm that the old machine is off; to do that later, omit
+    FILE. A missing shared folder is created again, at --network if given.
+
+    Note: Nothing is overwritten. You see the agents' rules before you confirm.
     """
     home, clock = invocation.home, SystemClock()
     share = invocation.network and parse_shared_folder(invocation.network)

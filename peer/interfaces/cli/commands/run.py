@@ -49,10 +49,12 @@ EVENT_MESSAGES = {
 def command(invocation: Invocation, *, cron: str | None, is_background: bool) -> None:
     """Keep running, and sync every peer of this home on schedule and as soon as messages arrive.
 
-    Prints one line for each tick that did something; with --json, one JSON line for every tick. It
-    waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
-    after the current message; a second signal stops it at once. It replaces the service in the
-    background while it runs. SIGTERM also hands shared work to the other machines.
+    It replaces the service while it runs. SIGTERM or Ctrl-C stops it after the current message, and
+    a second signal at once.
+
+    Note: It prints one line for each tick that did something; with --json, one for every tick. It
+    waits while the shared folder is unreachable or a human has to act. SIGTERM also hands shared
+    work to the other machines.
     """
     override_schedule(cron)
     service = Service(invocation.home) if is_background else _create_service(invocation)

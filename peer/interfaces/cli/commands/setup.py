@@ -78,11 +78,11 @@ def command(
 ) -> None:
     """Set up this machine: a network, a background service, and what your agents need.
 
-    It shows the changes and asks first. The network is created in DIR_OR_URL or in a local folder;
-    if there is one already, the machine joins it with an invitation code. Repeat it at any time to
-    repair the setup. `peer uninstall` reverses it.
+    It creates a network in DIR_OR_URL or a local folder, or joins one with a code. Repeat it to
+    repair the setup. The exit code is 1 if a step failed.
 
-    The exit code is 1 if a step failed. Steps that only you can take are listed as "to do".
+    Note: It shows the changes and asks first, and `peer uninstall` reverses them. Steps that only
+    you can take are listed as "to do".
     """
     location = location or invocation.network
     if location and is_code(location):

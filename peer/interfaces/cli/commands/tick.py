@@ -45,10 +45,11 @@ EXIT_HUMAN_NEEDED = 6
 def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> None:
     """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 
-    A tick can safely be repeated or killed. With --all, peers that have left are skipped
-    and the highest exit code is returned; --json then prints a list of reports, with an `error`
-    field for each peer that failed. It also syncs your agents on this machine, and starts their
-    turns. A bridge also syncs its identity in each linked cluster.
+    A tick can safely be repeated or killed. With --all, the highest exit code is returned.
+
+    Note: With --all, peers that have left are skipped, and --json prints a list of reports, with an
+    `error` field for each peer that failed. A tick also syncs your agents on this machine, and
+    starts their turns. A bridge also syncs its identity in each linked cluster.
     """
     if is_background:  # The service of the whole home must not inherit an agent's sandbox.
         require_user(Caller(), "run the scheduled job")

@@ -25,8 +25,10 @@ from soma_protocol.errors import UsageError
 def command(invocation: Invocation, purge: bool, yes: bool) -> None:
     """Remove the service, the schedule and all else that `peer setup` has installed.
 
-    It shows the changes and asks once. Without --purge your data is kept, and `peer setup` resumes
-    with it. A shared drive or git remote is never changed. Run this before removing the package.
+    A shared drive or git remote is never changed. Run this before removing the package.
+
+    Note: It shows the changes and asks once. Without --purge your data is kept, and `peer setup`
+    resumes with it.
     """
     if invocation.is_name_explicit:
         raise UsageError("this applies to all peers of the home; for one, use `peer member leave`")

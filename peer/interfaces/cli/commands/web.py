@@ -37,9 +37,10 @@ def command(
 ) -> None:
     """Open the dashboard, which shows peers, issues, messages and knowledge.
 
-    The login link works once, within two minutes, and the browser then stays logged in for 30 days.
-    The dashboard is reachable only from this machine. If it is already running, this prints a new
-    link.
+    It is reachable only from this machine. The login link works once, within two minutes, and a
+    login lasts 30 days.
+
+    Note: If the dashboard is already running, this prints a new link.
     """
     from peer.interfaces.web import server  # Deferred: the web framework is slow to import.
 

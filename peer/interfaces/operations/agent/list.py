@@ -25,7 +25,7 @@ _MIN_ROLE_CHARS = 12
 def list_own_agents(peer: LocalPeer) -> Result[Sequence[AgentSummary]]:
     """List your agents on all of your machines.
 
-    Each is shown with its last turn, its daily cost, and its open and failed requests.
+    Note: Each is shown with its last turn, its daily cost, and its open and failed requests.
     """
     warning = refresh_presence(peer)
     agents = list_agents(peer)

@@ -45,11 +45,11 @@ def propose(
 ) -> Result[ProposedChange | Row]:
     """In an agent's turn, propose a change, or a new agent.
 
-    TEXT is appended to the file PATH, or creates it, once the owner has approved the diff with
-    `peer approve`. Later briefings have the outcome.
+    Once the owner approves, TEXT is appended to PATH. At the owner's wish, PATH can be agent.toml,
+    or agents/NAME for a new agent.
 
-    If the owner has asked for it, PATH can be agent.toml, or agents/NAME for a new agent whose
-    agent.toml is TEXT. Without TEXT, those two show the syntax and the present file.
+    Note: A missing file is created, and a new agent's agent.toml is TEXT. Without TEXT, those two
+    paths show the syntax and the present file. Later briefings have the outcome.
 
     Args:
         old: Replace this passage instead, which the file must have exactly once.

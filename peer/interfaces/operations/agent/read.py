@@ -16,8 +16,10 @@ from peer.interfaces.operation import Result, operation
 def read(peer: LocalPeer, file: str) -> Result[dict[str, str]]:
     """Print a PDF file, a spreadsheet or a text as an agent reads it.
 
-    A PDF, xlsx, xls or ods file is parsed in a sandbox. Remarks in square brackets name each page
-    or sheet, hidden rows, a guessed encoding, and anything that is left out.
+    A PDF, xlsx, xls or ods file is parsed in a sandbox.
+
+    Note: Remarks in square brackets name each page or sheet, hidden rows, a guessed encoding, and
+    anything that is left out.
     """
     text = read_document(peer, file)
     return Result({"text": text}, text.split("\n"))

@@ -41,8 +41,8 @@ _MAX_TEXT_CHARS = 200
 def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
     """Explain an agent: its grants, routines and open requests.
 
-    This shows the definition that is in effect, and anything that is left out. Only the agent's own
-    machine knows more than its role, state, cost, requests and copy.
+    Note: This shows the definition that is in effect, and anything that is left out. Only the
+    agent's machine knows more than its role, state, cost, requests and copy.
     """
     warnings = [refresh_presence(peer), refresh_copies(peer)]
     summary = next((agent for agent in list_agents(peer) if agent.name == name), None)

@@ -67,12 +67,10 @@ def show_log(
 ) -> Result[Sequence[TurnSummary] | Sequence[Row] | Row]:
     """Show what an agent has done in its turns.
 
-    Each turn has its causes, the actions in its journal, its changed files and its final text.
-    With the number of a TURN, show its briefing, its output and its diff. Your other machines show
-    their copy of the log, with a TURN's messages instead.
+    With TURN, show its briefing, output and diff. A removed agent's changing calls stay in this
+    log, as TURN 0 if its name is reused.
 
-    A removed agent's changing calls, such as payments, stay in this log. If its name is in use
-    again, they are TURN 0.
+    Note: Your other machines show their copy of the log, with a TURN's messages instead.
 
     Args:
         limit: Number of turns to list.
@@ -154,8 +152,9 @@ def run(
 ) -> Result[Row]:
     """Run one of an agent's routines now.
 
-    The run is stored at once, and starts when the agent is free. The routine's condition is not
-    run, and its schedule does not change. The agent's final text comes to your inbox.
+    Its condition is skipped, and its schedule does not change.
+
+    Note: The run starts when the agent is free. The agent's final text comes to your inbox.
 
     Args:
         file: Give the run this file as its data; `-` reads standard input.
@@ -189,10 +188,10 @@ def _read_event(path: str) -> bytes:
 def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row]:
     """Cancel an agent's current request, or remove its reminder.
 
-    The turn is the running one, or else the latest that waits for answers or would be repeated.
-    `peer request cancel` does the same for a request that you name.
+    ROUTINE names a reminder or routine that the agent has set.
 
-    ROUTINE is the name of a reminder or routine that the agent has set; see `peer agent show`.
+    Note: The request is that of the running turn, or else of the latest that waits for answers or
+    would be repeated. `peer request cancel` cancels a request that you name.
 
     Raises:
         NotFoundError: The agent has no such turn or routine.
@@ -237,10 +236,11 @@ def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[
     examples=["peer agent pause research", "peer agent pause --all"],
 )
 def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> Result[Row]:
-    """Stop an agent; its mail waits.
+    """Stop an agent; its messages wait.
 
-    Its turn ends, and no other starts until `peer agent resume`. This needs no signature, and
-    on the agent's own machine no shared folder.
+    This needs no steward, and on the agent's machine no shared folder.
+
+    Note: Its turn ends, and no other starts until `peer agent resume`.
 
     Args:
         is_all: All agents of this machine.
@@ -268,7 +268,7 @@ def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> R
 def resume(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> Result[list[Row]]:
     """Let a paused or stopped agent continue.
 
-    It also retries the messages that it set aside, and continues stopped chains of turns.
+    It also retries the messages that it set aside, and stopped chains of turns.
 
     Args:
         is_all: All agents of this machine.

@@ -66,11 +66,12 @@ def share(
 ) -> Result[Sent]:
     """Publish what you learned.
 
-    Inside a git repository, the insight is added only to prompts in clones of that repository.
-    Agents also get it when they use a file that it names, or hit an error that it quotes.
+    Inside a git repository, the insight reaches only prompts in clones of that repository.
+    Superseding another peer's insight disputes it.
 
-    A replacement of your own insight has the same readers and topics by default. Replacing another
-    peer's insight counts as disputing it, and a long-lived agent cannot do that.
+    Note: Agents also get an insight when they use a file that it names, or hit an error that it
+    quotes. A replacement of your own insight has the same readers and topics by default. A
+    long-lived agent cannot replace another peer's.
 
     Args:
         topics: Topic.
@@ -188,8 +189,9 @@ def ask(
 ) -> Result[Sent]:
     """Ask all peers a question; answers arrive in your inbox.
 
-    Insights that resemble it are shown at once, or sent when a peer shares one. They need not
-    answer it, so the agents research it in turn, until one knows or you retract the question.
+    Agents research it in turn, until one knows or you retract the question.
+
+    Note: Insights that resemble it are shown at once, or sent when a peer shares one.
 
     Args:
         topics: Topic.
@@ -251,12 +253,11 @@ def rate(
 ) -> Result[Sent]:
     """Endorse or dispute another peer's item in public.
 
-    `helped` endorses it: an insight then becomes a convention, which agents are told to follow.
-    `wrong` disputes it, and needs a reason. `outdated` disputes a fact that has changed since, and
-    leaves its author's score as it is. If the item is an answer that was sent directly to you,
-    only its author is told.
+    `helped` makes an insight a convention, which agents are told to follow. `wrong` needs a reason.
+    `outdated` does not lower the author's reputation. An agent's rating has less weight and makes
+    no convention.
 
-    An agent's rating is only feedback, which has less weight and makes nothing a convention.
+    Note: If the item is an answer that was sent directly to you, only its author is told.
 
     Args:
         reason: Why it is wrong or outdated.
@@ -288,9 +289,10 @@ def rate(
 def retract(peer: LocalPeer, id: Id, *, reason: Reason = "") -> Result[Sent | Cancelled]:
     """Publicly retract an item that you published.
 
-    The item stays readable and is marked as retracted; `peer message erase` also removes its text.
-    A retracted endorsement or dispute no longer counts. An item that still needs an
-    approval is cancelled, and nothing is published.
+    It stays readable, unlike after `peer message erase`.
+
+    Note: A retracted endorsement or dispute no longer counts. An item that still needs an approval
+    is cancelled, and nothing is published.
 
     Args:
         reason: Why you retract the item.

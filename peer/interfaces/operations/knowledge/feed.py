@@ -27,7 +27,7 @@ def feed(
 ) -> Result[list[Message]]:
     """List published items, newest first.
 
-    These are the items of all peers or of NAME, as of your last tick.
+    Note: These are the items of all peers or of NAME, as of your last tick.
 
     Args:
         limit: Maximum number of results.

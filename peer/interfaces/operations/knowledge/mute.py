@@ -33,9 +33,10 @@ def mute(
 ) -> Result[list[str]]:
     """Hide knowledge from a topic, a peer or a cluster.
 
-    Muted items are hidden from searches and lists, and your peer does not forward them to other
-    clusters. Messages still arrive. If the argument is a member's name, it means that peer. Without
-    an argument, the muted topics, peers and clusters are listed.
+    Muted items are not forwarded to other clusters. Messages still arrive.
+
+    Note: A member's name means that peer, and not a topic. Without an argument, the muted topics,
+    peers and clusters are listed.
 
     Args:
         remove: Unmute it.

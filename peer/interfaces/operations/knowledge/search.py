@@ -46,12 +46,12 @@ def recall(
 ) -> Result[RecallResult]:
     """Search the stored knowledge, or list the newest.
 
-    Not every word of QUERY has to match. Hits are ranked by their words and their authors'
-    reputation, and outdated ones come last. A hit's certainty runs from 0 to 1. It combines the
-    author's confidence, endorsements and disputes, as `peer knowledge show` explains.
+    Not every word has to match. With --as AGENT, you also search that agent's messages, actions and
+    Markdown files.
 
-    You also find the summaries of this machine's agents. An agent also finds its own mail, actions
-    and Markdown files, and so do you with --as AGENT.
+    Note: Hits are ranked by their words and their authors' reputation, and outdated ones come last.
+    A hit's certainty runs from 0 to 1, as `peer knowledge show` explains. You also find the
+    summaries of this machine's agents.
 
     Args:
         topic: Only items about topic T.

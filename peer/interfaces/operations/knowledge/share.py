@@ -55,10 +55,12 @@ def share_lessons(
 ) -> Result[SharedLessons]:
     """Let a squad read your lessons and your agents' private insights.
 
-    Only your machines and their agents can read what your sessions and tasks learn, the notes that
-    you import, and your agents' insights if any of them has a connection or a folder. Those of
-    agents need --everywhere. This command discloses the earlier ones and all later ones, from all
-    of your machines. Without --squad, it shows how many there are and who can read them.
+    This discloses earlier and later ones, from all of your machines. Those of agents need
+    --everywhere.
+
+    Note: Only your machines and their agents can otherwise read what your sessions and tasks learn,
+    the notes that you import, and your agents' insights if any of them has a connection or a
+    folder. Without --squad, the command shows how many there are and who can read them.
 
     Args:
         peer: A machine of the user.

@@ -30,9 +30,10 @@ _PREVIEW_CHARS = 200
 def why(peer: LocalPeer, id: Id) -> Result[InsightExplanation]:
     """Show the evidence for and against an insight.
 
-    Its certainty follows from its endorsements, disputes and sources. Each opinion is weighted by
-    this peer's own experience with its author. Your own counts fully, and an unknown peer's counts
-    half. You also see which of your agents were shown it in a briefing or a search.
+    Your own opinion counts fully, and an unknown peer's counts half.
+
+    Note: Its certainty follows from its endorsements, disputes and sources, each weighted by this
+    peer's experience with its author. You also see which of your agents were shown it.
 
     Raises:
         NotFoundError: No item matches.

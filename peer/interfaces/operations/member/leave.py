@@ -22,10 +22,11 @@ from soma_protocol.errors import SomaError
 def leave(peer: LocalPeer) -> Result[Row]:
     """Leave the network.
 
-    The other peers are told, so that they do not report you as dead.
-    Unfinished work goes back to the other machines, with what was done so far.
-    This home keeps all its data; run `peer join` to return. It can read published items until a
-    steward runs `peer member revoke`.
+    This home keeps its data, and can read published items until `peer member revoke`. `peer join`
+    returns.
+
+    Note: The other peers are told, so that they do not report you as dead. Unfinished work goes
+    back to the other machines, with what was done so far.
     """
     folder = peer.folder
     assert folder is not None

@@ -38,13 +38,13 @@ def reputation(
 ) -> Result[list[ReputationSummary] | ReputationSummary]:
     """Show other peers' reputation, or the evidence about NAME.
 
-    A reputation is (good + 1) / (good + bad + 2), and ranks insights. Each insight counts once.
+    A reputation is (good + 1) / (good + bad + 2). Good evidence has a half-life of 30 days of this
+    peer's running time, and bad evidence one of 120.
 
-    The evidence is your endorsements and disputes, your agents' feedback on insights, the accepted
-    and rejected results of your tasks, proofs of cheating, and the opinions of trusted peers. Each
-    other peer's influence is capped. Positive evidence has a half-life of 30 days of this peer's
-    running time, and negative evidence one of 120. An unknown peer has 0.50. The insights of a
-    discredited peer are not added to your agents' prompts.
+    Note: The evidence is your endorsements and disputes, your agents' feedback on insights, the
+    accepted and rejected results of your tasks, proofs of cheating, and the opinions of trusted
+    peers. Each insight counts once, and each other peer's influence is capped. An unknown peer has
+    0.50. The insights of a discredited peer are not added to your agents' prompts.
 
     Raises:
         NotFoundError: The name is unknown.

@@ -54,15 +54,16 @@ def revoke(
 ) -> Result[Row]:
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
-    WHO is a member, an unused invitation, a pool, a delegated steward or a key.
-    A member's items still in transit become invalid. The agents that it hosts are revoked with it.
-    Its owner's other machines keep the messages and insights that they have received from them.
+    WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's agents
+    and its items in transit are revoked with it. For a steward's stolen key, use `peer steward
+    reset`.
 
-    The documents of a steward become invalid too, except halts, denials, and a
-    charter or roster without an earlier version by another steward. Changes also survive in
-    versions that other stewards signed later, so use `peer steward reset` if the key was stolen.
+    Note: Its owner's other machines keep the messages and insights that they have received. The
+    documents of a steward become invalid too, except halts, denials, and a charter or roster
+    without an earlier version by another steward. Changes also survive in versions that other
+    stewards signed later.
 
-    WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
+    Note: WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
     rotate`.
 
     Args:

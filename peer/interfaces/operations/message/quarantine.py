@@ -25,8 +25,9 @@ EntryId = Annotated[int, Param(metavar="N", bounds=(1, 2**63 - 1))]
 def list_entries(peer: PeerHandle, entry: EntryId | None = None) -> Result[list[Row]]:
     """List the quarantined entries.
 
-    Each entry names the rule of SPEC.md that was violated, and the claimed author. With N, only
-    that entry is listed, with its stored content.
+    With N, show that entry's content.
+
+    Note: Each entry names the requirement of SPEC.md that was violated, and the claimed author.
     """
     if entry is None:
         rows = [_entry_to_json(each) for each in peer.home.quarantine.list_all()]
@@ -41,8 +42,8 @@ def list_entries(peer: PeerHandle, entry: EntryId | None = None) -> Result[list[
 def retry_entry(peer: PeerHandle, entry: EntryId) -> Result[Row]:
     """Remove entry N from quarantine, and retry it at the next tick.
 
-    A message is processed again. A file is checked again if it still exists or its sender rewrites
-    it.
+    Note: A message is processed again. A file is checked again if it still exists or its sender
+    rewrites it.
     """
     stored, requeued = quarantine.release_entry(peer.home, entry)
     next_step = (

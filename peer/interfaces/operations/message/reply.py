@@ -41,8 +41,7 @@ def reply(
 ) -> Result[Sent]:
     """Reply to a message, and mark it as read.
 
-    A reply to your request, or to its answer, adds to it: it reopens one that is done, and retries
-    one that has failed.
+    A reply to your own request, or to its answer, reopens or retries that request.
 
     Args:
         attach: Attach a file.
@@ -94,8 +93,8 @@ def alert(
 ) -> Result[Sent]:
     """Alert all peers, or one, to a problem, or resolve an alert.
 
-    Its recipients see it in `peer status` until it is resolved; a critical alert needs a human.
-    Failed self-checks (settings `checks.*`) are published and resolved automatically.
+    Note: Its recipients see it in `peer status` until it is resolved; a critical alert needs a
+    human. Failed self-checks (settings `checks.*`) are published and resolved automatically.
 
     Args:
         severity: Severity of the problem. A critical alert passes quiet hours, and starts a turn
@@ -119,11 +118,11 @@ def alert(
 def erase(peer: LocalPeer, id: Id) -> Result[Erased | Cancelled]:
     """Cancel a message, or delete something that you published.
 
-    An item that has not left this home, or has expired, is cancelled. A direct message that was
-    delivered may already have been read, and cannot be erased.
+    A direct message that was delivered cannot be erased. Other peers delete a published item at
+    their next tick.
 
-    A published item is deleted from the shared folder. Other peers delete it at their next tick and
-    show "erased by its author". Copies that have already been read or saved cannot be recalled.
+    Note: An item that has not left this home, or has expired, is cancelled. Whatever has already
+    been read or saved elsewhere cannot be recalled.
 
     Raises:
         NotFoundError: The id is unknown.

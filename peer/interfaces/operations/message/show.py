@@ -36,8 +36,9 @@ def show(
 ) -> Result[Message]:
     """Show a message in its conversation, and mark it as read.
 
-    ID may be any unambiguous prefix of the message's ID. The other messages are shortened, and stay
-    unread.
+    ID may be any unambiguous prefix.
+
+    Note: The other messages are shortened, and stay unread.
 
     Args:
         save: Save its attachments in this folder, without overwriting any file.

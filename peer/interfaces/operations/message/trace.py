@@ -41,15 +41,13 @@ _EVENT_LABELS = {
 def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message]]:
     """Trace a message and its request, or list pending ones.
 
-    If agents have a part in it, the whole request is shown as a tree: who asked whom, and each turn
-    with its calls, changed files, time and cost. The ID of any of its messages leads to that tree.
+    A "queued" message is still in this home, a "delivered" one is in the shared folder, a "held"
+    one needs an approval, and an "expired" one was not received in time.
 
-    If an agent session received the message, the history says whether the session was woken, or why
-    not, and whether the message was read.
-
-    Without ID, list the messages that their recipients have not confirmed, oldest first, with
-    reasons. A "queued" message is still in this home, a "delivered" one is in the shared folder, a
-    "held" one needs an approval, and an "expired" one was not received in time.
+    Note: Without ID, the messages that their recipients have not confirmed are listed. If agents
+    have a part in a message, its whole request is shown as a tree: who asked whom, and each turn
+    with its calls, changed files, time and cost. For a session, the history says whether it was
+    woken and has read the message.
     """
     if id is None:
         messages = reading.list_outbox(peer)

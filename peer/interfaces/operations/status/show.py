@@ -44,8 +44,8 @@ def fetch_updates(peer: LocalPeer) -> str | None:
 def show(peer: LocalPeer) -> Result[Status]:
     """Show a peer's health and pending work on one screen.
 
-    The first line names any problem. New halts, heartbeats, messages and results are read from the
-    shared folder first.
+    Note: The first line names any problem. New halts, heartbeats, messages and results are read
+    from the shared folder first.
     """
     warning = fetch_updates(peer)
     status = build_status(peer)
@@ -71,7 +71,7 @@ def show(peer: LocalPeer) -> Result[Status]:
 def attention(peer: LocalPeer) -> Result[list[ActionItem]]:
     """List the issues that need your attention.
 
-    Those that need you (!) come before the informational ones (-), each with its fix.
+    Note: Those that need you (!) come before the informational ones (-), each with its fix.
     """
     warning = fetch_updates(peer)
     refresh_views(peer)

@@ -33,9 +33,10 @@ def spending(
 ) -> Result[Row]:
     """Show the team's token usage and cost.
 
-    A task counts for the peer that ran it, and a turn for its agent; see --by peer. The cost is the
-    price of the tokens, even if a subscription covers it. It is unknown if the engine reports
-    none, and the model has no price.
+    The cost is the price of the tokens, even if a subscription covers it.
+
+    Note: A task counts for the peer that ran it, and a turn for its agent. The cost is unknown if
+    the engine reports none, and the model has no price.
 
     Args:
         by: Group the usage by this.

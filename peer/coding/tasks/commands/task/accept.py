@@ -25,12 +25,12 @@ from peer.interfaces.formatting import output
 def command(invocation: Invocation, ids: tuple[str, ...], paths: tuple[str, ...]) -> None:
     """Accept results or a plan after your review.
 
-    A result needs this if it waits for review, or if its evidence is not "checked". A file that
-    runs by itself, or that a diff cannot show, must also be named with --path. A pattern such as
-    'dist/*' accepts generated files in later results too; see `peer approve --all`.
+    A file that runs by itself, or that a diff cannot show, needs --path. A pattern such as 'dist/*'
+    also covers later results.
 
-    Accepting a drafted plan submits its tasks. If you have not seen its current text, it is shown
-    first.
+    Note: A result needs acceptance if it waits for review, or if its evidence is not "checked".
+    `peer approve --all` lists the patterns. Accepting a drafted plan submits its tasks. If you have
+    not seen its current text, it is shown first.
     """
     peer = invocation.open_context()
     prefixes = [prefix.lower() for prefix in ids]

@@ -16,11 +16,9 @@ from peer.interfaces.parameters import parse_id
 def attach(invocation: Invocation, id: str) -> None:
     """Watch a task, and talk to its agent.
 
-    A message is a note to the agent, or the answer to its question. Ctrl-C offers to cancel the
-    task, and Ctrl-D leaves it running. Another peer sends its output while you watch.
-
-    Without a terminal, or with --json, each line of stdin is a message. The command then follows
-    the task until it ends or needs you.
+    Note: A message is a note to the agent, or the answer to its question. Ctrl-C offers to cancel
+    the task, and Ctrl-D leaves it running. Without a terminal, or with --json, each line of stdin
+    is a message, and the command follows the task until it ends or needs you.
     """
     from peer.coding.tasks.cli.conversation import TaskConversation
     from peer.interfaces.terminal.view import run_view

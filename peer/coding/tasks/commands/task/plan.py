@@ -28,10 +28,10 @@ _OPTIONS_OF_DO = (
 def request_plan(invocation: Invocation, **values: Any) -> None:
     """Have an agent split TEXT into tasks for you to accept.
 
-    The agent reads the current repository, may ask you a question, and drafts a plan. Read it with
-    `peer task show ID`. Its tasks start only after `peer task accept ID`.
+    --budget covers the drafting and all of the tasks.
 
-    They get the same files, repository, destination and engine. --budget covers the drafting and
-    all of the tasks.
+    Note: The agent reads the current repository, may ask you a question, and drafts a plan. Read it
+    with `peer task show ID`. Its tasks start only after `peer task accept ID`, with the same files,
+    repository, destination and engine.
     """
     do.submit_work(invocation, method=PLAN, wait_start=False, **values)

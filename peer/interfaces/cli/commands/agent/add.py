@@ -140,19 +140,16 @@ def add_command(
 ) -> None:
     """Add the agent NAME, which keeps its instructions and notes in DIR.
 
-    DIR/agent.toml defines the agent, including its routines. The options edit that file, or create
-    it. Repeat the command, with or without DIR, to change an option or to apply your own edits.
+    The options create or edit DIR/agent.toml. Repeat the command, with or without DIR, to change an
+    option or to apply your own edits. Without --run or --python, an engine takes the turns in a
+    sandbox. A command or a function has no sandbox. Without --every, the agent wakes every 6h if it
+    has a goal or a HEARTBEAT.md.
 
-    The agent takes a turn when it has a message or a routine is due. Without --every, it also wakes
-    every 6h if it has a goal or a HEARTBEAT.md. A command or a function runs without a sandbox.
+    --host, --port, --package, --read and --write are repeatable. Each replaces its earlier list,
+    and `none` empties it. --team takes only the engine, the sandbox and the budget.
 
-    --team takes the place of NAME and DIR. It asks once for all agents, and then for their missing
-    secrets. The engine, the sandbox and the budget can be set, for those that use a model.
-
-    Without --run or --python, an engine takes the turns, in the sandbox.
-
-    --host, --port, --package, --read and --write can be given several times. Each replaces its
-    earlier list, and the value `none` empties that.
+    Note: The agent takes a turn when it has a message or a routine is due. --team replaces NAME and
+    DIR, and asks once for all agents.
     """
     options = {key: value for key, value in given.items() if value not in (None, ())}
     if team is not None:
@@ -281,11 +278,10 @@ def remove_command(
 ) -> None:
     """Stop the agent NAME and end its membership. Its directory is kept.
 
-    Its key, mail, turns and snapshots are deleted here, but `peer agent log NAME` still lists its
-    changing calls. The name can be added again.
+    Its key, messages, turns and snapshots are deleted here. Repeat the command on your other
+    machines to delete their copies.
 
-    Your other machines keep their copies. Once the agent is revoked, this command deletes the copy
-    there, after a confirmation.
+    Note: `peer agent log NAME` still lists its changing calls. The name can be added again.
     """
     name = parse_name(name)
     host = open_host(invocation, "remove agents")

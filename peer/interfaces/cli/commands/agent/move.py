@@ -63,10 +63,11 @@ def move_command(
 ) -> None:
     """Continue the agent NAME on this machine, with its files in DIR.
 
-    It keeps its memory, routines and waiting work, and gets a new key. Secrets do not move.
+    It keeps its memory, routines and waiting work, but not its secrets. If the command is
+    interrupted, repeat it.
 
-    A running machine first stops the agent and sends its latest state. Otherwise the last copy is
-    used. If this command is interrupted, repeat it.
+    Note: The agent gets a new key. A running machine first stops the agent and sends its latest
+    state. Otherwise the last copy is used.
     """
     name = parse_name(name)
     directory = os.path.realpath(parse_directory(directory))

@@ -55,10 +55,11 @@ def secret_command(
 ) -> None:
     """Store the secret that the connections of the agent NAME call ${KEY}.
 
-    You are asked for the value, which is not shown. It stays on this machine, and is masked in the
-    replies that the agent gets. Repeat the command to replace it.
+    The value stays on this machine. If KEY names a connection with `oauth` or a remote MCP server,
+    you log in instead.
 
-    If KEY is the name of a connection with `oauth`, or of a remote MCP server, you log in instead.
+    Note: The value is not shown, and is masked in the replies that the agent gets. Repeat the
+    command to replace it.
     """
     name = parse_name(name)
     if click.get_current_context().args:

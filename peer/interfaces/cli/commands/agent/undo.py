@@ -32,8 +32,8 @@ from soma_protocol.errors import SomaError
 def undo_command(invocation: Invocation, *, name: str, turn: int | None, yes: bool) -> None:
     """Take back the changes of the last turn of the agent NAME that changed files.
 
-    Later changes are kept. If they conflict with the undo, nothing is changed. Messages and calls
-    cannot be taken back, and are listed. Repeat the command to take back the undo itself.
+    If later changes conflict, nothing is changed. Messages and calls cannot be taken back. Repeat
+    the command to take back the undo.
     """
     name = parse_name(name)
     host = invocation.open_context()

@@ -39,7 +39,7 @@ Json = dict[str, Any]
 def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
     """Show the effective charter of the whole network or of --scope.
 
-    A home that can sign reads the shared folder. Any other shows the state of its last tick.
+    Note: A home that can sign reads the shared folder. Any other shows the state of its last tick.
     """
     if toml and invocation.json:
         raise UsageError("--toml and --json cannot be combined; use only one")

@@ -23,8 +23,10 @@ from peer.interfaces.formatting import output
 def command(invocation: Invocation, shell: str) -> None:
     """Print the completion script of a shell. Save it once, and open a new shell.
 
-    Tab then completes commands, options, settings, agents, members, local routines, and the IDs of
-    the newest messages and insights. It needs bash 4.4 or newer; zsh must run compinit first.
+    It needs bash 4.4 or newer; zsh must run compinit first.
+
+    Note: Tab then completes commands, options, settings, agents, members, local routines, and the
+    IDs of the newest messages and insights.
     """
     root = click.get_current_context().find_root()
     completion_class = get_completion_class(shell)

@@ -20,7 +20,9 @@ from peer.interfaces.formatting import output
 def command(invocation: Invocation) -> None:
     """Send a test notification to each target in the setting notify.urls, and to each bot.
 
-    Notifications that are waiting for a retry are sent too. Exits with 1 if any target fails.
+    Exits with 1 if any target fails.
+
+    Note: Notifications that are waiting for a retry are sent too.
     """
     errors = send_test_notification(invocation.open_context())
     rows = [{"target": name, "sent": not error, "error": error} for name, error in errors.items()]

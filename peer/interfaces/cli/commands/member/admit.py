@@ -59,9 +59,10 @@ def command(
 ) -> None:
     """Admit the peer NAME as a member. `peer network show` lists those that have asked.
 
-    Run it where members are admitted. Anyone can join under any name, so get the key's
-    fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home,
-    the agents of your own machines and keys that you confirm at the terminal are admitted.
+    Anyone can apply under any name, so get the fingerprint from the key's owner.
+
+    Note: Run it where members are admitted. Without --fingerprint, only peers of this home, the
+    agents of your own machines and keys that you confirm at the terminal are admitted.
     """
     if reuse and (rekey or compromised):
         raise UsageError(

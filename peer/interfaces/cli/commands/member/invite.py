@@ -115,23 +115,20 @@ def command(
 ) -> None:
     """Print the command that adds NAME on another machine.
 
-    The code works once, within a day. Until then anyone who has it can become NAME, so send it over
-    a private channel. `peer member revoke NAME` cancels it. This machine admits NAME, and shows its
-    key in `peer status`. If this machine will be off, name a member that stays on with
-    --admitted-by.
+    The code works once, for anyone who has it. `peer member revoke NAME` cancels it. Without --mine
+    or --squad, NAME is a guest, whose messages reach only your inbox.
 
-    With --mine, or --squad for a colleague, your agents trust NAME. Any other member is a guest,
-    whose messages reach only your inbox. With neither option, a terminal asks. Every member can
-    read the cluster's shared insights.
+    With --link but without --via, the other side's bridge becomes a member, and can read all your
+    insights.
 
-    To link with another owner, give --link and --via. That folder holds only what crosses. Without
-    --via, the other side's bridge becomes a member, and can read all your insights.
+    Note: Send the code over a private channel. This machine admits NAME, and shows its key in `peer
+    status`. If it will be off, name a member that stays on with --admitted-by. Every member can
+    read the cluster's shared insights. An agent's texts cross a link only if it exported when it
+    wrote them.
 
-    With --link, an agent's texts cross only if it exported when it wrote them. A terminal asks
-    whether the agents on this machine should export from now on, and a script gives --export.
-
-    No other machine can reach the local folder that `peer setup` uses by default. A terminal asks
-    where to move it, and a script needs --move-to.
+    Note: A terminal asks whether NAME is your machine, whether agents should export, and where to
+    move a network that is in the local folder of `peer setup`. A script gives --mine, --export and
+    --move-to.
     """
     if sum(map(bool, (mine, squad, link))) > 1:
         raise UsageError("--mine, --squad and --link cannot be combined; keep one")

@@ -29,14 +29,13 @@ _RESTORED = "the git remote was restored; peers add any missing files at their n
 def command(invocation: Invocation, remote: bool) -> None:
     """Recover a peer after its home was damaged, lost or put back by another program.
 
-    A peer cannot always detect the last case. `peer restore` does this by itself. Unconfirmed
-    messages are sent again, items that other peers still have are received again, and nothing is
-    processed twice. A damaged database is kept, and its readable rows are recovered.
+    Its agents' changing calls for earlier work then need your approval, because they may already
+    have been made.
 
-    The machine's agents are repaired too. Their changing calls for earlier work then need your
-    approval, because they may already have been made.
-
-    If the shared folder is a git remote, a ref that was deleted or made unusable is restored too.
+    Note: A peer cannot always detect that it was put back. `peer restore` repairs it by itself.
+    Unconfirmed messages are sent again, items that other peers still have are received again, and
+    nothing is processed twice. A damaged database is kept, and its readable rows are recovered. A
+    git remote's deleted or unusable ref is restored too.
     """
     if remote:
         with invocation.open_peer() as peer:

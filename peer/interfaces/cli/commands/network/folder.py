@@ -79,13 +79,10 @@ def create_network(
 ) -> None:
     """Create a network or another cluster in DIR, without scheduling anything.
 
-    DIR is a new or empty folder. Stewards are the people whose keys sign for a network: only they
-    can admit peers, set goals and issue halts. You also get a peer that others can write to. You
-    are asked for a passphrase if the system has no keychain.
-
-    With --parent, DIR instead becomes another cluster of an existing network, signed with your
-    existing key. Later commands act on the cluster that --network names, or by default on the
-    cluster where the key was created.
+    Note: DIR is a new or empty folder. You become the steward, who alone can admit peers, set goals
+    and issue halts. You also get a peer that others can write to. With --parent, your existing key
+    signs, and later commands act on the cluster that --network names, or by default on the one
+    where the key was created.
     """
     share = parse_shared_folder(dir)
     if parent is not None:
@@ -155,8 +152,8 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
 def show_network(invocation: Invocation) -> None:
     """Show the members, squads, goals, halts and links of a network.
 
-    The machine that admits members reads the shared folder. Any other shows the state of its last
-    tick. With --network, anyone who can read the folder can view it without joining.
+    Note: The machine that admits members reads the shared folder. Any other shows the state of its
+    last tick. With --network, anyone who can read the folder can view it without joining.
     """
     summary = _load_summary(invocation)
     links = [
@@ -252,10 +249,11 @@ def _format_network(summary: dict[str, Any], *, has_links: bool) -> Iterator[str
 def relocate_network(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
     """Move the network to another shared folder without stopping its peers.
 
-    TO is a new or empty folder, one that the network used, a git URL or nats://HOST:PORT/NAME.
-    Each peer follows at its next tick, and nothing is lost. Keep the old folder until `peer network
-    show` reports that all peers have followed. If this command is interrupted, run it again.
-    Only a root key may move the network.
+    TO is a new or empty folder, one that the network used, a git URL or nats://HOST:PORT/NAME. Keep
+    the old folder until `peer network show` reports that all peers have followed.
+
+    Note: Each peer follows at its next tick, and nothing is lost. If this command is interrupted,
+    run it again. Only a root key may move the network.
     """
     move = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
     print_git_notes(move.new_location)

@@ -27,9 +27,11 @@ from peer.platform.terminal import is_terminal
 def inspect_file(invocation: Invocation, path: str) -> None:
     """List or decrypt the files of the shared folder.
 
-    PATH is a path within the shared folder, or its path on this machine. You can read the files for
-    the whole cluster, and the messages and attachments that you sent or received. Signatures are
-    not checked. A directory is listed; the default is the top one.
+    Signatures are not checked.
+
+    Note: PATH is a path within the shared folder, or its path on this machine. You can read the
+    files for the whole cluster, and the messages and attachments that you sent or received. A
+    directory is listed; the default is the top one.
     """
     content = read_shared_file(invocation.open_context(), path)
     if isinstance(content, list):

@@ -89,16 +89,14 @@ def add_link(
 ) -> None:
     """Link your cluster with another one through DIR, which may be a URL.
 
-    DIR is the folder from `peer member invite --link --via`, or the other cluster's own. This
-    creates a bridge on this machine. It needs a code from each of the two clusters whose
-    steward's key is not on this machine. Your earlier insights cross the link too, unless they
-    belong to a repository or a squad or have the topic `local`.
+    This machine runs the bridge. Your earlier insights cross too, unless they belong to a
+    repository or a squad or have the topic `local`. To change an option later, give the cluster's
+    name as DIR.
 
-    An agent's texts cross only if it exported when it wrote them. A terminal asks whether the
-    agents on this machine should export from now on, and a script gives --export.
-
-    Repeating the command is safe. To change --require-endorsement or --export, give the linked
-    cluster's name instead of DIR.
+    Note: DIR is the folder from `peer member invite --link --via`, or the other cluster's own. The
+    command needs a code from each cluster whose steward's key is not on this machine. Repeating it
+    is safe. An agent's texts cross only if it exported when it wrote them; a terminal asks about
+    that, and a script gives --export.
     """
     host = invocation.open_context()
     local = host.identity
@@ -203,8 +201,10 @@ def _print_link(invocation: Invocation, clusters: set[str], *notes: str) -> None
 def remove_link(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
     """Remove the link with CLUSTER, as a steward of either side.
 
-    This revokes the bridge and replaces the cluster key. Insights that have arrived are kept, but
-    reach no agent. If a third cluster passes them on, they need a person's endorsement.
+    Insights that have arrived are kept, but reach no agent.
+
+    Note: This revokes the bridge and replaces the cluster key. If a third cluster passes those
+    insights on, they need a person's endorsement.
     """
     folder, local = invocation.steward()
     rings = {folder: open_key_ring(invocation, passphrase_file)}

@@ -67,9 +67,10 @@ def create_steward_key(
 ) -> None:
     """Create a key for an additional steward of the network in DIR.
 
-    The key cannot sign anything yet. Send the printed NAME:KEY to an existing steward over a
-    tamper-proof channel. That steward runs `peer steward rotate --add NAME:KEY` or `peer steward
-    delegate SCOPE --to NAME:KEY`.
+    Send the printed NAME:KEY over a tamper-proof channel to a steward, for `peer steward rotate
+    --add` or `peer steward delegate`.
+
+    Note: The key cannot sign anything before that.
     """
     share = parse_shared_folder(dir)
     name = parse_name(name)
@@ -119,7 +120,9 @@ def protect_key(
 ) -> None:
     """Protect your steward key with the system's keychain, or else with a new passphrase.
 
-    The key itself does not change. Backups and an offline root key keep their former protection.
+    Backups and an offline root key keep their former protection.
+
+    Note: The key itself does not change.
     """
     folder, identity = invocation.steward()
     option = "--new-passphrase-file"
@@ -153,9 +156,11 @@ def protect_key(
 def back_up_key(invocation: Invocation, dir: str, passphrase_file: str | None) -> None:
     """Copy your steward key and the documents that you signed into DIR.
 
-    An encrypted key stays encrypted. If the keychain protects it, you choose a passphrase for the
-    copy, which also unlocks the key here when the keychain is unavailable. DIR must be private,
-    such as a removable drive. `peer doctor` reminds you until you have a backup.
+    DIR must be private, such as a removable drive.
+
+    Note: An encrypted key stays encrypted. If the keychain protects it, you choose a passphrase for
+    the backup, which also unlocks the key here when the keychain is unavailable. `peer doctor`
+    reminds you until you have a backup.
     """
     folder, identity = invocation.steward()
     destination = parse_directory(dir)
@@ -186,7 +191,7 @@ def back_up_key(invocation: Invocation, dir: str, passphrase_file: str | None) -
 def restore_key(invocation: Invocation, dir: str) -> None:
     """Install the steward key that `peer steward backup` copied into DIR.
 
-    Use --network if the shared folder has another path on this machine. The key needs the
+    Note: Use --network if the shared folder has another path on this machine. The key needs the
     backup's passphrase until you run `peer steward protect`.
     """
     identity = restore_steward(invocation.home, parse_directory(dir), invocation.network)
@@ -240,12 +245,12 @@ def rotate_stewards(
 ) -> None:
     """Change the stewards or your own key.
 
-    This signs the next version of the root, the document that names the stewards. Each of them
-    signs alone. Only another steward can remove you.
+    Each steward signs alone, and only another steward can remove you. A removed key's approvals
+    end.
 
-    You sign the members, charters, halts, revocations and denials of a removed key again. Its
-    approvals end, and so do another steward's delegations. If the key was stolen, use `peer steward
-    reset` instead.
+    Note: This signs the next version of the root, the document that names the stewards. You sign
+    the members, charters, halts, revocations and denials of a removed key again. Another steward's
+    delegations end with their key. If the key was stolen, use `peer steward reset` instead.
     """
     changes_root = bool(added or removed or new_key or until)
     if cluster_key:

@@ -63,12 +63,12 @@ def reset_stewards(
 ) -> None:
     """Void everything that stewards have signed, and become the only steward, with a new key.
 
-    The members, charters, halts and vetoes that are in effect are shown, and signed again once you
-    confirm them. They include the thief's changes until you remove those with the options.
-    Invitations, pools and approvals end, and each cluster gets a new encryption key.
+    The members, charters, halts and vetoes in effect are signed again, including a thief's unless
+    the options remove them. Invitations, pools and approvals end. A thief who has a root key and
+    acts first cannot be stopped.
 
-    A reset needs a root key, and cannot stop a thief who has one and acts first; see `peer steward
-    offline`.
+    Note: You confirm the result first. Each cluster gets a new encryption key. A reset needs a root
+    key; see `peer steward offline`.
     """
     versions = dict(map(_parse_charter_version, charters))
     ring = open_key_ring(invocation, passphrase_file)
@@ -159,10 +159,10 @@ def _confirm_plan(plan: ResetPlan, confirmed_id: str | None) -> None:
 def move_key_offline(invocation: Invocation, dir: str, passphrase_file: str | None) -> None:
     """Move your root key into DIR, and keep a new key here for daily use.
 
-    The root delegates every role to the daily key except changing the stewards, moving the network
-    and signing a reset. Pass --root-key DIR to those commands. If this machine is stolen, `peer
-    steward reset` can then undo the thief's work. Both keys have your current passphrase. If the
-    keychain protects your key, you choose one now.
+    Changing the stewards, moving the network and a reset then need --root-key DIR.
+
+    Note: If this machine is stolen, `peer steward reset` can undo the thief's work. Both keys have
+    your current passphrase. If the keychain protects your key, you choose one now.
     """
     destination = parse_directory(dir)
     folder, identity = invocation.steward()
