@@ -105,7 +105,7 @@ def test_edited_charter_draft_can_be_signed(peer: PeerCli) -> None:
     assert "publish insight: approve" in signed.stderr, "GOAL-3: shown before signing"
     again = peer("charter", "sign", str(file), "--json")
     assert (again.json["changed"], again.stderr) == (False, "")
-    assert "rule 1" in peer("charter", "show").stdout
+    assert "policy 1" in peer("charter", "show").stdout
     charter = peer("charter", "show", "--json").json
     assert charter["policy"] == [{"effect": "publish", "kind": "insight", "verdict": "approve"}]
     assert charter["other_scopes"] == []
