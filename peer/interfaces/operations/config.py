@@ -146,9 +146,8 @@ def schedule(
     """Show or change when this peer syncs by itself.
 
     EVERY is an interval such as 5m, a cron expression, or `never`, which also stops the service.
-
-    Note: One job in the system's scheduler checks all peers of this home every five minutes: a
-    systemd user timer or else cron on Linux, launchd on macOS, and Task Scheduler on Windows.
+    One job in the system's scheduler checks all peers of this home every five minutes: a systemd
+    user timer or else cron on Linux, launchd on macOS, and Task Scheduler on Windows.
 
     Args:
         peer: The peer.

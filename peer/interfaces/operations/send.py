@@ -60,7 +60,7 @@ def send(
     received within a week, or before it expires.
 
     Note: The message is delivered at once if the shared folder is reachable, and otherwise by a
-    later tick. With --wait answer, it is a question, and the answer is printed too.
+    later tick.
 
     Args:
         kind: Kind of message.

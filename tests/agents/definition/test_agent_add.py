@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import tomllib
 from pathlib import Path
 
@@ -171,3 +172,13 @@ def test_folder_with_logins_cannot_be_watched(laptop: Machine, file: Path) -> No
     for folder, code in (("~/.ssh", 2), ("~/Scans", 0)):
         file.write_text(f'[routines.new]\ntext = "Check."\nwatch = "{folder}"\n')
         laptop(*ADD, "clerk", "--yes", code=code)
+
+
+def test_adding_a_command_states_its_rights_and_a_next_step_without_keys_or_dollars(
+    laptop: Machine,
+) -> None:
+    added = laptop(*ADD, "echo", "echo", "--run", "echo hello", "--yes")
+    text = added.stderr + added.stdout
+    assert "with all of your rights" in text
+    assert "next: peer send echo hello --wait answer" in text
+    assert not re.search(r"signing|version \d|\w{5}(-\w{4,5}){5}|\$\d", text)

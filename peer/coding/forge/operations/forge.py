@@ -57,10 +57,10 @@ def watch(
 
     Run it on one machine that stays on, which polls every minute. Only labels set by trusted
     accounts, or those with write access, count. Repeating the command replaces all of its options.
+    Closing an issue or removing its label cancels its task.
 
     Note: It starts with the issues that have the label already. The repository is the current one,
-    a clone, or a URL, which is cloned for you. Closing an issue or removing its label cancels its
-    task.
+    a clone, or a URL, which is cloned for you.
 
     Args:
         label: Label of the issues.

@@ -172,12 +172,11 @@ def command(invocation: Invocation, **values: Any) -> None:
 
     An agent works in a sandbox on a clone of the current git repository, on your other machines if
     you have any. The task's first line is announced to your cluster. With --plan, --on, --squad and
-    --check are defaults.
+    --check are defaults. `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
 
     Note: The command prints the task's ID. At a terminal, it then waits until the task is accepted
     and setup and check pass on your commit; Enter skips that. The task survives crashes and
-    reboots. `sleep 5 seconds`, `echo TEXT` and `noop` need no agent. The sandbox hides your files,
-    also from checks and shell tasks.
+    reboots. The sandbox hides your files, also from checks and shell tasks.
 
     Note: A plan has a [[task]] table for each task, with the keys name, text and optionally after =
     ["NAME"]. --attach adds to each task.

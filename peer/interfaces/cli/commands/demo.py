@@ -14,7 +14,7 @@ from peer.interfaces.formatting import output
 @click.command(cls=PeerCommand, callers=("agent",), examples=["peer demo", "peer demo /tmp/try-it"])
 @click.argument("dir", required=False)
 def command(invocation: Invocation, dir: str | None) -> None:
-    """Watch an agent answer a guest's mail, keep to a rule, and survive its machine.
+    """Watch a network of agents at work on two machines.
 
     The agents are scripts, so no account is needed. The files are deleted afterwards, unless you
     name a new folder DIR for them. Your own home and schedules are not changed.

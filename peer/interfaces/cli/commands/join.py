@@ -72,12 +72,12 @@ def command(
 
     DIR is a folder, a git URL or a NATS URL. Without --fingerprint or a code, the network is
     trusted on first use. Joining again keeps the key and updates DIR. Syncs are scheduled only with
-    a code, for a lost home, or by --every.
+    a code, for a lost home, or by --every. For --rekey after the home and its key are gone, give
+    DIR and --name too.
 
     Note: Without --name, a terminal asks for a code. With a code, DIR defaults to the current
     folder, and the inviter's machine admits the peer: within seconds while it is on, and otherwise
-    later by itself. After --rekey, the old key stays in use until the new one is admitted. If the
-    home and its key are gone, give DIR and --name too.
+    later by itself. After --rekey, the old key stays in use until the new one is admitted.
     """
     if rekey and not (dir or name or root or code or every):
         _rekey(invocation, is_compromised=compromised)

@@ -49,7 +49,9 @@ def command(
     """Run your agents on a simulated clock, and check your expectations.
 
     SCENARIO is a TOML file that names teams or the agents' functions, and optionally clusters,
-    links, messages, mails, faults and expectations. This one asks five agents a question:
+    links, messages, e-mails, faults and expectations.
+
+    Note: This scenario asks five agents a question:
 
     \b
       duration = "2d"

@@ -238,7 +238,7 @@ def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[
 def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> Result[Row]:
     """Stop an agent; its messages wait.
 
-    This needs no steward, and on the agent's machine no shared folder.
+    This needs no signature, and on the agent's machine no shared folder.
 
     Note: Its turn ends, and no other starts until `peer agent resume`.
 

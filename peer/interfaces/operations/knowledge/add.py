@@ -67,11 +67,11 @@ def share(
     """Publish what you learned.
 
     Inside a git repository, the insight reaches only prompts in clones of that repository.
-    Superseding another peer's insight disputes it.
+    Superseding another peer's insight disputes it. A replacement of your own insight has the same
+    readers and topics by default.
 
     Note: Agents also get an insight when they use a file that it names, or hit an error that it
-    quotes. A replacement of your own insight has the same readers and topics by default. A
-    long-lived agent cannot replace another peer's.
+    quotes. A long-lived agent cannot replace another peer's.
 
     Args:
         topics: Topic.

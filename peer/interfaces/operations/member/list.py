@@ -23,9 +23,10 @@ from peer.trust.governance.authorization import get_authorization
 def show_members(peer: LocalPeer) -> Result[list[Neighbour]]:
     """List the other members and whether they are alive.
 
-    Note: The states are those of your last tick, and open invitations follow them. A peer that
-    misses its announced heartbeat becomes late, then suspect, then dead. `peer member reputation`
-    explains the reputation column.
+    The states are those of your last tick, and open invitations follow them.
+
+    Note: A peer that misses its announced heartbeat becomes late, then suspect, then dead. `peer
+    member reputation` explains the reputation column.
     """
     neighbours = list_neighbours(peer)
     stewards = [name for name in get_authorization(peer).mailboxes if name != peer.name]

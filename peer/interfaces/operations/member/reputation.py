@@ -39,12 +39,12 @@ def reputation(
     """Show other peers' reputation, or the evidence about NAME.
 
     A reputation is (good + 1) / (good + bad + 2). Good evidence has a half-life of 30 days of this
-    peer's running time, and bad evidence one of 120.
+    peer's running time, and bad evidence one of 120. An unknown peer has 0.50.
 
     Note: The evidence is your endorsements and disputes, your agents' feedback on insights, the
     accepted and rejected results of your tasks, proofs of cheating, and the opinions of trusted
-    peers. Each insight counts once, and each other peer's influence is capped. An unknown peer has
-    0.50. The insights of a discredited peer are not added to your agents' prompts.
+    peers. Each insight counts once, and each other peer's influence is capped. The insights of a
+    discredited peer are not added to your agents' prompts.
 
     Raises:
         NotFoundError: The name is unknown.

@@ -56,15 +56,14 @@ def revoke(
 
     WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's agents
     and its items in transit are revoked with it. For a steward's stolen key, use `peer steward
-    reset`.
+    reset`. WHO needs a new key to return.
 
     Note: Its owner's other machines keep the messages and insights that they have received. The
     documents of a steward become invalid too, except halts, denials, and a charter or roster
     without an earlier version by another steward. Changes also survive in versions that other
     stewards signed later.
 
-    Note: WHO needs a new key to return. To change the keys of the root stewards, use `peer steward
-    rotate`.
+    Note: To change the keys of the root stewards, use `peer steward rotate`.
 
     Args:
         signing: The steward's session.

@@ -64,10 +64,10 @@ def move_command(
     """Continue the agent NAME on this machine, with its files in DIR.
 
     It keeps its memory, routines and waiting work, but not its secrets. If the command is
-    interrupted, repeat it.
+    interrupted, repeat it. A running machine first stops the agent and sends its latest state.
+    Otherwise the last copy is used.
 
-    Note: The agent gets a new key. A running machine first stops the agent and sends its latest
-    state. Otherwise the last copy is used.
+    Note: The agent gets a new key.
     """
     name = parse_name(name)
     directory = os.path.realpath(parse_directory(directory))

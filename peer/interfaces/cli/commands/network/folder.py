@@ -79,10 +79,11 @@ def create_network(
 ) -> None:
     """Create a network or another cluster in DIR, without scheduling anything.
 
-    Note: DIR is a new or empty folder. You become the steward, who alone can admit peers, set goals
-    and issue halts. You also get a peer that others can write to. With --parent, your existing key
-    signs, and later commands act on the cluster that --network names, or by default on the one
-    where the key was created.
+    DIR is a new or empty folder.
+
+    Note: You become the steward, who alone can admit peers, set goals and issue halts. You also get
+    a peer that others can write to. With --parent, your existing key signs, and later commands act
+    on the cluster that --network names, or by default on the one where the key was created.
     """
     share = parse_shared_folder(dir)
     if parent is not None:
@@ -152,8 +153,10 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
 def show_network(invocation: Invocation) -> None:
     """Show the members, squads, goals, halts and links of a network.
 
+    With --network, anyone who can read the folder can view it without joining.
+
     Note: The machine that admits members reads the shared folder. Any other shows the state of its
-    last tick. With --network, anyone who can read the folder can view it without joining.
+    last tick.
     """
     summary = _load_summary(invocation)
     links = [
@@ -250,10 +253,11 @@ def relocate_network(invocation: Invocation, to: str, passphrase_file: str | Non
     """Move the network to another shared folder without stopping its peers.
 
     TO is a new or empty folder, one that the network used, a git URL or nats://HOST:PORT/NAME. Keep
-    the old folder until `peer network show` reports that all peers have followed.
+    the old folder until `peer network show` reports that all peers have followed. Only a root key
+    may move the network.
 
     Note: Each peer follows at its next tick, and nothing is lost. If this command is interrupted,
-    run it again. Only a root key may move the network.
+    run it again.
     """
     move = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
     print_git_notes(move.new_location)

@@ -191,8 +191,9 @@ def back_up_key(invocation: Invocation, dir: str, passphrase_file: str | None) -
 def restore_key(invocation: Invocation, dir: str) -> None:
     """Install the steward key that `peer steward backup` copied into DIR.
 
-    Note: Use --network if the shared folder has another path on this machine. The key needs the
-    backup's passphrase until you run `peer steward protect`.
+    The key needs the backup's passphrase until you run `peer steward protect`.
+
+    Note: Use --network if the shared folder has another path on this machine.
     """
     identity = restore_steward(invocation.home, parse_directory(dir), invocation.network)
     share = output.sanitize_line(quote_argument(identity.share))
