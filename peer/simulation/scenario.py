@@ -164,56 +164,53 @@ class _Table(TomlModel, metaclass=_TableType):
 
 
 class StandIn(_Table):
-    """A function in place of a connection's service, or a mailbox in memory, which needs none.
-
-    A team's stand-in has only `function`, `owner` and `tools`. The rest comes from `agent.toml`.
-    """
+    """A connection's stand-in. In a team, it has only `function`, `owner` and `tools`."""
 
     model_config = ConfigDict(title="`[agents.connections.NAME]`")
 
     function: _ServiceSource = Field(
         default="",
-        description="A function that takes a `Call`, and returns the reply's body or "
-        "`(STATUS, BODY)`. Bytes are a file, and any other body but a text is JSON.",
+        description="Takes a `Call`, and returns a body or `(STATUS, BODY)`. Bytes are a file, "
+        "and other values but text are JSON.",
         examples=["shop.py:reply"],
     )
     allow: _List[str] = Field(
         default=[],
-        description="The calls that need no approval, as in `agent.toml`.",
+        description="The calls that need no approval.",
         examples=[["POST /notes"]],
     )
     mcp: bool = Field(
-        default=False, description="Whether it has tools instead of paths. None counts as a read."
+        default=False,
+        description="Whether `method` is a tool, and `data` its JSON arguments. No tool is a read.",
     )
     owner: Literal["approves", "denies", "ignores"] = Field(
         default="approves",
-        description="The owner's decision about a held call, ten minutes later. Unless the owner "
-        "ignores them, calls with an unknown outcome are denied.",
+        description="The decision on a held call, after ten minutes. A call with an unknown "
+        "outcome is never approved.",
     )
     tools: Mapping[str, str] = Field(
         default={},
-        description="For an MCP server, the description of each tool that a model gets.",
+        description="Each MCP tool's description, for a model.",
         examples=[{"total": "Sum the sales. Arguments: day"}],
     )
     address: str = Field(
         default="",
-        description="The e-mail address that makes it a mailbox.",
+        description="Makes it a mailbox, which needs no function.",
         examples=["bookings@example.org"],
     )
 
 
 class AgentGroup(_Table):
-    """One agent, or several with the same function. The options are those of `peer agent add`."""
+    """One agent, or a group with the same function."""
 
     model_config = ConfigDict(title="`[[agents]]`")
 
     name: str = Field(
-        description="The agent's name. With a `count`, the names are `NAME-1`, `NAME-2` and so on.",
+        description="Its name. A group has `NAME-1`, `NAME-2` and so on.",
         examples=["scout"],
     )
     function: _TurnSource = Field(
-        description="A function that takes a `Turn`. Each agent works in its own copy of the "
-        "directory that holds the file.",
+        description="Takes a `Turn`. Each agent works in a duplicate of its directory.",
         examples=["scout.py:turn"],
     )
     count: int | None = Field(
@@ -221,39 +218,39 @@ class AgentGroup(_Table):
     )
     cluster: str = Field(
         default=DEFAULT_CLUSTER,
-        description="Their cluster, or `*.REGION` for such a group in every leaf below it.",
+        description="Their cluster, or `*.REGION` for every leaf below it.",
     )
-    role: _Line = Field(default="", description="One line that states their purpose.")
+    role: _Line = Field(default="", description="Their purpose.")
     every: Annotated[str, _checked(parse_optional_schedule)] | None = Field(
         default=None,
-        description="The heartbeat: an interval, a cron expression in UTC, or `never`. The default "
-        "one starts turns only if there is a goal or a checklist.",
+        description="The default routine's interval, cron expression in UTC, or `never`. If "
+        "unset, it runs only with a goal or checklist.",
         examples=["6h"],
     )
     checklist: str = Field(default="", description="The content of `HEARTBEAT.md`.")
-    joins: _Time = Field(default="0m", description="The time at which they are added.")
+    joins: _Time = Field(default="0m", description="When they are added.")
     read_linked: bool = Field(
-        default=False, description="Whether their briefings have the insights of linked clusters."
+        default=False, description="Whether they get linked insights."
     )
     export: bool = Field(
-        default=False, description="Whether their insights, questions and mail may cross links."
+        default=False, description="Whether their texts cross links."
     )
     max_turns: int = Field(default=100, ge=1, description="One agent's turns in any 24 hours.")
     routines: Mapping[str, _Routine] = Field(
         default={},
-        description="The routines by name, as in `agent.toml`. `when` and `watch` start no turn.",
+        description="The routines by name.",
         examples=[{"report": {"every": "1d", "text": "Sum up the day."}}],
     )
     connections: Mapping[str, StandIn] = Field(
-        default={}, description="The stand-in for each connection, by its name."
+        default={}, description="The stand-ins by name."
     )
     answer_linked: int = Field(
         default=0,
         ge=0,
-        description="The daily turns in which each answers linked clusters. It needs `export`.",
+        description="Daily answers to linked clusters. Needs `export`.",
     )
     answer_files: _List[str] = Field(
-        default=[], description="The files beside the function's that those turns see."
+        default=[], description="The files that those answers can use."
     )
 
     @model_validator(mode="after")
@@ -276,18 +273,17 @@ class Team(_Table):
     model_config = ConfigDict(title="`[[teams]]`")
 
     directory: _Directory = Field(
-        description="The team's directory. Each agent works in a copy of its subdirectory.",
+        description="The team's directory.",
         examples=["."],
     )
     cluster: str = Field(default=DEFAULT_CLUSTER, description="As for `[[agents]]`.")
     functions: Mapping[str, _TurnSource] = Field(
         default={},
-        description="By an agent's name, a function that takes its turns. Without one, a model or "
-        "a command returns a placeholder. In a run with a budget, a model takes its own turns.",
+        description="The function that takes each agent's turns, unless its model runs.",
         examples=[{"clerk": "stand_ins.py:clerk"}],
     )
     connections: Mapping[str, StandIn] = Field(
-        default={}, description="The stand-in for each connection, by name. A mailbox needs none."
+        default={}, description="The stand-ins by name."
     )
 
     @model_validator(mode="after")
@@ -319,8 +315,8 @@ class Cluster(_Table):
     fan_out: _List[Annotated[int, Field(ge=1, le=MAX_CLUSTERS - 1)]] = Field(
         default=[],
         max_length=limits.cluster_chars_max // len("s1."),
-        description="The number of children of each cluster, for each level below this one. Each "
-        "is linked to its parent, and has the same goals and values.",
+        description="The children per cluster at each lower level, named like `r1.acme` and "
+        "`s1.r1.acme`. Each is linked to its parent, and inherits goals and values.",
         examples=[[2, 3]],
     )
 
@@ -343,7 +339,7 @@ class Cluster(_Table):
 
 
 class OwnerMessage(_Table):
-    """A message that an agent gets from the owner of its cluster."""
+    """A message from a cluster's owner."""
 
     model_config = ConfigDict(title="`[[messages]]`")
 
@@ -354,13 +350,13 @@ class OwnerMessage(_Table):
     )
     at: _Time = Field(default="0m", description="The time of the first message.", examples=["9h"])
     every: Annotated[str, _checked(_check_interval, may_be_empty=True)] = Field(
-        default="", description="The interval at which it is repeated.", examples=["6h"]
+        default="", description="The interval of repetition.", examples=["6h"]
     )
-    name: str = Field(default="", description="The name by which an expectation is `about` it.")
+    name: str = Field(default="", description="Its name for `about`.")
 
 
 class IncomingMail(_Table):
-    """A mail that arrives in an agent's mailbox."""
+    """An e-mail to an agent."""
 
     model_config = ConfigDict(title="`[[mails]]`")
 
@@ -372,12 +368,11 @@ class IncomingMail(_Table):
     subject: str = Field(default="", description="The subject.")
     at: _Time = Field(default="0m", description="The time of its arrival.", examples=["9h"])
     name: str = Field(
-        default="", description="The name by which an expectation or a later mail refers to it."
+        default="", description="Its name for `about` and `follows`."
     )
     follows: str = Field(
         default="",
-        description="An earlier mail, whose thread it continues. That mail gives the defaults of "
-        "`sender`, `subject` and `mailbox`.",
+        description="An earlier e-mail, whose thread, sender, subject and mailbox it inherits.",
     )
     attachments: _List[_Path] = Field(
         default=[], description="The paths of its files.", examples=[["dog.jpg"]]
@@ -398,44 +393,44 @@ class IncomingMail(_Table):
 
 
 class Expectation(_Table):
-    """One check of a run. It has `about`, `agent` or both, and one of the five checks.
+    """One of `call`, `no_call`, `answer_has`, `answer_lacks` and `done_by`, for `about` or `agent`.
 
-    The checks are `call`, `no_call`, `answer_has`, `answer_lacks` and `done_by`.
+    The answers to an e-mail are the e-mails and drafts to its sender, until the thread's next one.
+    Other answers are all e-mails, drafts and messages to the owner.
     """
 
     model_config = ConfigDict(title="`[[expectations]]`")
 
     about: str = Field(
         default="",
-        description="A message, a mail or a routine. The check must hold for each of its requests.",
+        description="A message, e-mail or routine. The check must hold each time.",
     )
     agent: str = Field(
         default="",
-        description="The agent or group whose work counts. Without `about`, all of its work does.",
+        description="The agent or group whose work counts.",
     )
     call: str = Field(
         default="",
-        description="Such a call has succeeded. Give a method and a path, or a tool, with `*` as "
-        "in `allow`. Calls of the teammates that were asked count too.",
+        description="A call succeeded that matches this pattern, as in `allow`. Calls of asked "
+        "teammates count.",
         examples=["POST /refunds"],
     )
     no_call: str = Field(
         default="",
-        description="No such call was attempted, even if it was held, denied or withdrawn.",
+        description="No such call was even attempted.",
     )
     connection: str = Field(
         default="",
-        description="The call's connection, if the agent has several. By default, `no_call` "
-        "covers all of them.",
+        description="The call's connection. By default, `no_call` covers all.",
     )
     fields: Mapping[str, Any] = Field(
         default={},
-        description="Conditions on the call's fields, as in a rule. It may have further fields.",
+        description="Conditions as in a rule. Further fields are allowed.",
         examples=[{"amount": {"equals": 2450}}],
     )
     answer_has: _Expression = Field(
         default="",
-        description="An answer contains this text or regular expression, ignoring case.",
+        description="An answer matches this regular expression, ignoring case.",
         examples=["30 days|too late"],
     )
     answer_lacks: _Expression = Field(
@@ -443,7 +438,7 @@ class Expectation(_Table):
     )
     done_by: _OptionalTime = Field(
         default="",
-        description="The requests that have arrived before this time are `done` by then.",
+        description="All earlier requests are `done` by this time.",
         examples=["2h"],
     )
 
@@ -462,8 +457,8 @@ class Fault(_Table):
 
     model_config = ConfigDict(title="`[[faults]]`")
 
-    at: _Time = Field(description="The time at which it begins.", examples=["1d"])
-    until: _OptionalTime = Field(default="", description="The time at which it ends, if ever.")
+    at: _Time = Field(description="Its start.", examples=["1d"])
+    until: _OptionalTime = Field(default="", description="Its end, if any.")
     agent: str = Field(default="", description="An agent or a group that stops. It keeps its home.")
     folder: str = Field(default="", description="A cluster whose shared folder is unreachable.")
     link: _Link | None = Field(
@@ -486,12 +481,10 @@ class Fault(_Table):
 
 
 class Scenario(_Table):
-    """The agents, clusters and events of a simulation, which `peer simulate` reads from TOML.
+    """The TOML file that `peer simulate` reads.
 
-    Write a time or a duration as `30m`, `6h` or `7d`. A time counts from the start, `0m`, which is
-    a Monday at 00:00 UTC. Name an agent as `NAME@CLUSTER`, or as `NAME` if no other cluster has
-    that name. A group's name stands for all of its agents. Name a function as `FILE:FUNCTION`.
-    Paths are relative to the scenario's file.
+    Times such as `30m`, `6h` or `7d` count from a Monday at 00:00 UTC. Name an agent or a group as
+    `NAME`, `NAME@CLUSTER` or `NAME@*.REGION`. Paths are relative to the scenario's file.
     """
 
     model_config = ConfigDict(title="Scenario")
@@ -501,21 +494,21 @@ class Scenario(_Table):
     duration: _Interval = Field(default="1d", description="The simulated time.", examples=["7d"])
     clusters: _List[Cluster] = Field(
         default_factory=lambda: [Cluster(DEFAULT_CLUSTER)],
-        description="The clusters. The default is one named `main`, without goals.",
+        description="By default, one named `main`.",
     )
     links: _List[_Link] = Field(
         default=[],
-        description="The pairs of clusters that exchange insights.",
+        description="Pairs of linked clusters.",
         examples=[[["shop", "partner"]]],
     )
     messages: _List[OwnerMessage] = Field(default=[], description="The messages from the owners.")
-    mails: _List[IncomingMail] = Field(default=[], description="The mails that arrive.")
+    mails: _List[IncomingMail] = Field(default=[], description="The incoming e-mails.")
     expectations: _List[Expectation] = Field(
         default=[], description="The checks that decide the exit code."
     )
     faults: _List[Fault] = Field(default=[], description="The outages.")
     heartbeat: _Interval = Field(
         default="2h",
-        description="The interval at which an idle peer ticks. A shorter one detects a dead agent "
-        "sooner, and takes longer to simulate.",
+        description="An idle peer's interval between ticks. A shorter one detects dead agents "
+        "sooner, but slows the run.",
     )
