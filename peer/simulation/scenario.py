@@ -229,21 +229,15 @@ class AgentGroup(_Table):
     )
     checklist: str = Field(default="", description="The content of `HEARTBEAT.md`.")
     joins: _Time = Field(default="0m", description="When they are added.")
-    read_linked: bool = Field(
-        default=False, description="Whether they get linked insights."
-    )
-    export: bool = Field(
-        default=False, description="Whether their texts cross links."
-    )
+    read_linked: bool = Field(default=False, description="Whether they get linked insights.")
+    export: bool = Field(default=False, description="Whether their texts cross links.")
     max_turns: int = Field(default=100, ge=1, description="One agent's turns in any 24 hours.")
     routines: Mapping[str, _Routine] = Field(
         default={},
         description="The routines by name.",
         examples=[{"report": {"every": "1d", "text": "Sum up the day."}}],
     )
-    connections: Mapping[str, StandIn] = Field(
-        default={}, description="The stand-ins by name."
-    )
+    connections: Mapping[str, StandIn] = Field(default={}, description="The stand-ins by name.")
     answer_linked: int = Field(
         default=0,
         ge=0,
@@ -282,9 +276,7 @@ class Team(_Table):
         description="The function that takes each agent's turns, unless its model runs.",
         examples=[{"clerk": "stand_ins.py:clerk"}],
     )
-    connections: Mapping[str, StandIn] = Field(
-        default={}, description="The stand-ins by name."
-    )
+    connections: Mapping[str, StandIn] = Field(default={}, description="The stand-ins by name.")
 
     @model_validator(mode="after")
     def _check_stand_ins(self) -> Self:
@@ -367,9 +359,7 @@ class IncomingMail(_Table):
     )
     subject: str = Field(default="", description="The subject.")
     at: _Time = Field(default="0m", description="The time of its arrival.", examples=["9h"])
-    name: str = Field(
-        default="", description="Its name for `about` and `follows`."
-    )
+    name: str = Field(default="", description="Its name for `about` and `follows`.")
     follows: str = Field(
         default="",
         description="An earlier e-mail, whose thread, sender, subject and mailbox it inherits.",
