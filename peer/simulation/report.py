@@ -16,11 +16,18 @@ from pathlib import Path
 from typing import NamedTuple
 
 from peer.home.text import format_count, format_known_cost
-from peer.simulation.results import SimulatedLoad, SimulatedTurn, SimulationResult, SimulationSeries
+from peer.simulation.results import (
+    AuthorScore,
+    SimulatedLoad,
+    SimulatedTurn,
+    SimulationResult,
+    SimulationSeries,
+)
 from soma_protocol.errors import UsageError
 
 MAX_ROWS = 200  # Per table. The JSON file has all rows.
 MAX_LINES = 60  # In the plot of reputations.
+MAX_SCORES = 5  # The authors that the summary names.
 _COLUMNS = 48
 _COLOURS = 6  # The template has this many.
 _LOW_SCORE = 0.5
@@ -74,24 +81,61 @@ def describe_run(result: SimulationResult) -> str:
 
 
 def summarize(result: SimulationResult) -> dict[str, str]:
-    """Return the main figures of a run as short texts, by label."""
-    turns = f"{len(result.turns)}, of which {len(result.failed_turns)} failed"
-    insights = f"{len(result.insights)} shared"
+    """Return the main figures that apply to a run, by label. Only `scores` has several lines."""
+    figures = {"turns": "none; a turn needs a message, a goal or a routine"}
+    if busiest := result.busiest_agent:
+        figures["turns"] = f"{len(result.turns)}, of which {len(result.failed_turns)} failed"
+    if busiest and len(result.agents) > 1:
+        turns = format_count(busiest.turns, "turn")
+        sent = format_count(busiest.messages, "message")
+        figures["busiest"] = f"{busiest.agent}: {turns}, {sent} sent"
+    if result.messages:
+        figures["messages"] = f"{len(result.messages)} sent"
+    if result.questions:
+        unanswered = len(result.unanswered_questions)
+        figures["questions"] = f"{len(result.questions)} asked, of which {unanswered} got no answer"
+    if delay := result.answer_delay:
+        median, longest = format_time(delay.median_s), format_time(delay.max_s)
+        figures["answers"] = f"median delay {median}, longest {longest}"
+    if result.insights:
+        figures["insights"] = _describe_insights(result)
+    if result.scores:
+        figures["scores"] = "\n".join(_describe_scores(result))
+    if result.omissions:
+        omitted = format_count(len(result.omissions), "part")
+        figures["left out"] = f"{omitted} of the real setup; see the warnings"
+    return figures
+
+
+def _describe_insights(result: SimulationResult) -> str:
+    text = f"{len(result.insights)} shared"
     if len(result.levels) > 1:
         roots = set(result.levels[0].clusters)
         complete = sum(not roots.isdisjoint(entry.reached_s) for entry in result.insights)
-        insights += f", of which {complete} reached a root"
+        text += f", of which {complete} reached a root"
     elif len(result.clusters) > 1:
         complete = sum(len(entry.reached_s) == len(result.clusters) for entry in result.insights)
-        insights += f", of which {complete} reached every cluster"
-    unanswered = len(result.unanswered_questions)
-    omitted = format_count(len(result.omissions), "part")
-    return {
-        "turns": turns if result.turns else "none; a turn needs a message, a goal or a routine",
-        "messages": f"{len(result.messages)} sent",
-        "questions": f"{len(result.questions)} asked, of which {unanswered} got no answer",
-        "insights": insights,
-    } | ({"left out": f"{omitted} of the real setup; see the warnings"} if result.omissions else {})
+        text += f", of which {complete} reached every cluster"
+    return text
+
+
+def _describe_scores(result: SimulationResult) -> Iterator[str]:
+    """Yield a line for each of the authors with the lowest scores, and one for the others."""
+    for entry in result.scores[:MAX_SCORES]:
+        line = f"{_format_range([entry])} {entry.author}"
+        if len(entry.clusters) > 1:
+            line += f", rated in {len(entry.clusters)} clusters"
+        elif len(result.clusters) > 1:
+            line += f", rated in {entry.clusters[0]}"
+        yield line
+    if others := result.scores[MAX_SCORES:]:
+        yield f"{_format_range(others)} for {format_count(len(others), 'more author')}"
+
+
+def _format_range(scores: Sequence[AuthorScore]) -> str:
+    lowest = f"{min(entry.lowest for entry in scores):.2f}"
+    highest = f"{max(entry.highest for entry in scores):.2f}"
+    return lowest if lowest == highest else f"{lowest} to {highest}"
 
 
 def describe_costs(
@@ -155,9 +199,6 @@ def write_report(
         series=series,
         failures=sorted(failures.values(), key=len, reverse=True),
         plots=[plot for plot in _build_plots(result) if plot.bars or plot.lines],
-        turn_counts=Counter(turn.agent for turn in result.turns),
-        failure_counts=Counter(turn.agent for turn in result.failed_turns),
-        sent_counts=Counter(message.sender for message in result.messages),
         bar_width=100 / _COLUMNS,
         max_rows=MAX_ROWS,
         json_name=path.with_suffix(".json").name,

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
+from functools import cached_property
+from statistics import median
 from typing import Any, Literal
 
 ExpectationOutcome = Literal["passed", "failed", "not checked"]
@@ -181,6 +183,35 @@ class SimulatedCost:
 
 
 @dataclass(frozen=True)
+class AnswerDelay:
+    """The time from a question until its first answer was sent, over the `answered` questions."""
+
+    answered: int
+    median_s: float
+    max_s: int
+
+
+@dataclass(frozen=True)
+class AgentActivity:
+    """The turns that one agent has taken, and the `messages` that it has sent."""
+
+    agent: str
+    turns: int
+    failed_turns: int
+    messages: int
+
+
+@dataclass(frozen=True)
+class AuthorScore:
+    """The range of an author's final scores in the `clusters` that have evidence about it."""
+
+    author: str
+    lowest: float
+    highest: float
+    clusters: Sequence[str]
+
+
+@dataclass(frozen=True)
 class SimulationResult:
     """Everything that happened in a simulation, in order.
 
@@ -243,12 +274,55 @@ class SimulationResult:
     @property
     def unanswered_questions(self) -> list[SimulatedMessage]:
         """The questions to which no answer was sent. An automatic notice is not an answer."""
-        answered_ids = {
-            reply.re
-            for reply in self.messages
-            if reply.kind == "answer" or (reply.kind == "note" and not reply.is_automatic)
-        }
-        return [question for question in self.questions if question.id not in answered_ids]
+        return [question for question in self.questions if question.id not in self._answer_times_s]
+
+    @cached_property
+    def answer_delay(self) -> AnswerDelay | None:
+        """The delay of the answers, or None if no question was answered."""
+        delays_s = [
+            self._answer_times_s[question.id] - question.time_s
+            for question in self.questions
+            if question.id in self._answer_times_s
+        ]
+        return AnswerDelay(len(delays_s), median(delays_s), max(delays_s)) if delays_s else None
+
+    @cached_property
+    def activity(self) -> list[AgentActivity]:
+        """The activity of each agent. Those with the most turns, and then messages, come first."""
+        turns = Counter(turn.agent for turn in self.turns)
+        failures = Counter(turn.agent for turn in self.failed_turns)
+        sent = Counter(message.sender for message in self.messages)
+        entries = [
+            AgentActivity(agent, turns[agent], failures[agent], sent[agent])
+            for agent in self.agents
+        ]
+        return sorted(entries, key=lambda entry: (-entry.turns, -entry.messages))
+
+    @property
+    def busiest_agent(self) -> AgentActivity | None:
+        """The first entry of `activity`, or None if no agent has taken a turn."""
+        return self.activity[0] if self.turns else None
+
+    @cached_property
+    def scores(self) -> list[AuthorScore]:
+        """The final `reputations` by author, lowest first."""
+        by_author: dict[str, dict[str, float]] = defaultdict(dict)
+        for entry in self.reputations:
+            by_author[entry.author][entry.cluster] = entry.score
+        entries = [
+            AuthorScore(author, min(scores.values()), max(scores.values()), [*scores])
+            for author, scores in by_author.items()
+        ]
+        return sorted(entries, key=lambda entry: (entry.lowest, entry.author))
+
+    @cached_property
+    def _answer_times_s(self) -> dict[str | None, int]:
+        """The time of the first answer to each message, by the id of that message."""
+        times_s: dict[str | None, int] = {}
+        for reply in self.messages:
+            if reply.kind == "answer" or (reply.kind == "note" and not reply.is_automatic):
+                times_s.setdefault(reply.re, reply.time_s)
+        return times_s
 
     def to_json(self) -> dict[str, Any]:
         """Return all fields and totals, with the ids of the unanswered questions."""
@@ -257,6 +331,9 @@ class SimulationResult:
             "used_budget_usd": self.used_budget_usd,
             "failed_turns": len(self.failed_turns),
             "unanswered_questions": [question.id for question in self.unanswered_questions],
+            "answer_delay": self.answer_delay and asdict(self.answer_delay),
+            "busiest_agent": self.busiest_agent and asdict(self.busiest_agent),
+            "scores": [asdict(entry) for entry in self.scores],
         }
 
 

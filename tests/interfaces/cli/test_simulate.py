@@ -63,6 +63,35 @@ text = "Please crash."
 folder = "far"
 at = "2h"
 """
+CROWD_AGENTS = """\
+WORDS = ["apples", "boats", "cranes", "drums", "eagles", "ferns", "grapes"]
+
+
+def share(turn):
+    turn.share(WORDS[int(turn.agent.partition("@")[0][-1]) - 1])
+    return "NO_REPLY"
+
+
+def judge(turn):
+    for word in WORDS if turn.messages[0].text == "Rate." else ():
+        [hit] = [hit for hit in turn.search(word) if hit.kind == "insight"]
+        turn.rate(hit.id, "wrong" if word == "grapes" else "helped", "I checked it.")
+    return "Done."
+"""
+CROWD = """\
+duration = "1h"
+agents = [
+  {name = "author", function = "crowd.py:share", count = 7},
+  {name = "judge", function = "crowd.py:judge"},
+]
+messages = [
+  {to = "author", kind = "note", text = "Share."},
+  {to = "judge", text = "Ready?", at = "10m"},
+  {to = "judge", text = "Set?", at = "20m"},
+  {to = "judge", text = "Rate.", at = "40m"},
+]
+faults = [{agent = "judge", at = "1m", until = "30m"}]
+"""
 
 
 @pytest.fixture
@@ -105,13 +134,51 @@ def test_seed_gives_the_same_report_in_every_process_and_nothing_else_is_written
 
 
 @pytest.mark.integration
-def test_sample_scenario_has_no_failure_and_ranks_the_liar_last(peer: PeerCli) -> None:
+@pytest.mark.parametrize("name", ["team.toml", "liar.toml"])
+def test_sample_scenario_has_no_failure_and_ranks_the_liar_last(peer: PeerCli, name: str) -> None:
     shutil.copytree(ROOT / "sample_network" / "agents", peer.base / "agents")
-    result = peer("simulate", "agents/team.toml", "--json").json
+    result = peer("simulate", f"agents/{name}", "--json").json
     assert not result["failed_turns"]
     rows = [row for row in result["reputations"] if row["cluster"] == "shop"]
     scores = {row["author"]: row["score"] for row in rows}
     assert min(scores.values()) == scores["liar@partner"] < 0.5 < scores["supplier@partner"]
+
+
+@pytest.mark.integration
+def test_summary_gives_the_delay_the_busiest_agent_and_the_lowest_scores(peer: PeerCli) -> None:
+    (peer.base / "crowd.py").write_text(CROWD_AGENTS)
+    (peer.base / "crowd.toml").write_text(CROWD)
+    summary = peer("simulate", "crowd.toml").stdout
+    result = json.loads((peer.base / "crowd.report.json").read_text())
+    page = (peer.base / "crowd.report.html").read_text(encoding="utf-8")
+
+    # The judge is off until 30m, and then takes a turn a second. It is asked at 10m, 20m and 40m.
+    assert result["answer_delay"] == {"answered": 3, "median_s": 601, "max_s": 1200}
+    busiest = {"agent": "judge@main", "turns": 3, "failed_turns": 0, "messages": 3}
+    assert result["busiest_agent"] == busiest
+    scores = {entry["author"]: entry["lowest"] for entry in result["scores"]}
+    assert scores == {entry["author"]: entry["score"] for entry in result["reputations"]}
+    assert [*scores.values()] == sorted(scores.values())
+    for text in (
+        "median delay 10m 1s, longest 20m",
+        "judge@main: 3 turns, 3 messages sent",
+        "0.33 author-7@main",
+        "0.67 for 2 more authors",
+    ):
+        assert text in summary
+        assert text in page
+    assert summary.count("author-") == 5
+
+
+@pytest.mark.integration
+def test_summary_omits_the_figures_that_do_not_apply(peer: PeerCli) -> None:
+    (peer.base / "idle.toml").write_text(
+        'duration = "10m"\nagents = [{name = "scout", function = "agent.py:turn", count = 2}]\n'
+    )
+    lines = peer("simulate", "idle.toml").stdout.splitlines()
+    assert [line.split()[0] for line in lines[1:]] == ["turns", "report"]
+    result = json.loads((peer.base / "idle.report.json").read_text())
+    assert (result["answer_delay"], result["busiest_agent"], result["scores"]) == (None, None, [])
 
 
 @pytest.mark.integration

@@ -122,7 +122,9 @@ def _format_summary(
     remark = f", one of {len(series.runs)} runs" if series.runs[1:] else ""
     yield output.bold(report.describe_run(result) + remark)
     for label, text in (report.summarize(result) | report.describe_levels(result)).items():
-        yield f"{output.dim(label.ljust(9))}  {text}"
+        first, *rest = text.splitlines()
+        yield f"{output.dim(label.ljust(9))}  {first}"
+        yield from (f"{'':9}  {line}" for line in rest)
     for label, text in report.describe_costs(result, series):
         yield f"{output.dim(label.ljust(9))}  {output.sanitize_line(text)}"
     errors = Counter(turn.error for turn in result.failed_turns)
