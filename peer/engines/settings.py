@@ -91,22 +91,24 @@ class WorkSettings:
         "whether this machine runs other machines' tasks; auto means yes, except for a steward",
         one_of("auto", "yes", "no"),
     )
-    slots: int = define_setting(2, "maximum number of tasks that run at a time", in_range(1, 64))
+    slots: int = define_setting(2, "how many tasks run at a time", in_range(1, 64))
     limits: str = define_setting(
         "",
         "changed limits of tasks: minutes=N,memory_mb=N,processes=N,free_disk_mb=N",
         check_limits,
     )
     light: str = define_setting(
-        format_default_engines("light"), "agents for light tasks, cheapest first", check_engine_list
+        format_default_engines("light"),
+        "engines for light tasks, cheapest first",
+        check_engine_list,
     )
     normal: str = define_setting(
         format_default_engines("normal"),
-        "agents for normal tasks, cheapest first",
+        "engines for normal tasks, cheapest first",
         check_engine_list,
     )
     hard: str = define_setting(
-        format_default_engines("hard"), "agents for hard tasks, cheapest first", check_engine_list
+        format_default_engines("hard"), "engines for hard tasks, cheapest first", check_engine_list
     )
     reserve: int = define_setting(
         10, "percentage of a subscription's usage window that tasks leave to you", in_range(0, 99)
@@ -133,17 +135,17 @@ class WorkSettings:
         one_of("on", "off"),
     )
     read: str = define_setting(
-        "", "additional paths that sandboxed tasks may read", check_absolute_paths
+        "", "extra paths that sandboxed tasks may read", check_absolute_paths
     )
     hosts: str = define_setting(
-        "", "additional hosts that sandboxed tasks may connect to", check_host_names
+        "", "extra hosts that sandboxed tasks may connect to", check_host_names
     )
     env: str = define_setting(
-        "", "additional environment variables that a task's commands may see", check_variable_names
+        "", "extra variables that a task's commands may see", check_variable_names
     )
     secrets: str = define_setting(
         "",
-        "additional environment variables that hold an agent's credentials",
+        "extra variables that hold an engine's credentials",
         check_variable_names,
     )
     expose_login: str = define_setting(

@@ -43,12 +43,16 @@ _DEFAULT_ORIGIN: Origin = "default"
 class ScheduleSettings:
     """The `[schedule]` settings, which determine when the peer ticks."""
 
+    # The default is long, because a heartbeat must not promise ticks that no job runs.
     cron: str = define_setting(
-        "6h", "when to sync: an interval such as 5m, or a cron expression", check_schedule
+        "6h",
+        "when to tick: an interval or a cron expression; `peer init` and `peer setup` set 5m, "
+        "so the default applies only without a scheduled job",
+        check_schedule,
     )
     zone: str = define_setting(
         "",
-        "time zone for schedules; empty uses the machine's time zone",
+        "time zone for schedules; empty uses the machine's",
         check_time_zone,
     )
 

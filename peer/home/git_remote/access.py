@@ -30,7 +30,7 @@ from soma_registry.git.url import GitLocation, parse_git_location
 
 DEPLOY_KEY_ADVICE = (
     "give this machine a deploy key with write access and no passphrase, or store a token with a "
-    "git credential helper; see docs/guides/shared-folder.md"
+    "git credential helper; see docs/guides/machines.md"
 )
 _GUESS_TIMEOUT_S = 5.0
 # These settings locate and verify a server. Other `http` settings may carry a login.

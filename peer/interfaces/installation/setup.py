@@ -127,7 +127,7 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
         result.is_blocked = True
     elif describe_unattended_problem(result.identity.share, environment):
         text = "the remote needs your SSH agent or a token, which end with your login session"
-        remedy = "give this machine a deploy key (docs/guides/shared-folder.md)"
+        remedy = "give this machine a deploy key (docs/guides/machines.md)"
         result.todo.append(finding_warn("git login", text, remedy))
     if problem := diagnose_network_drive(home):
         result.todo.append(finding_warn("home", problem, "move it to a local disk"))

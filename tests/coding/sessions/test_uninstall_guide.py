@@ -33,8 +33,8 @@ def test_following_the_uninstall_guide_restores_all_files_outside_the_home(
     for agent in ("claude", "codex", "gemini", "opencode"):
         cli("connect", agent)
     assert tools.crontab or list(account.rglob("*.timer"))
-    guide = (ROOT / "docs/guides/upgrade-and-remove.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/guides/recovery.md").read_text(encoding="utf-8")
     for line in guide.partition("## Uninstall")[2].splitlines():
-        if line.startswith("$ peer "):
-            cli(*line.split()[2:], "--yes")
+        if line.startswith("peer "):
+            cli(*line.split()[1:], "--yes")
     assert snapshot() == before
