@@ -1,7 +1,8 @@
 # Development tasks. Requires Python >= 3.14 and make; Python dependencies are installed in .venv.
 
 # The version in .python-version is preferred, because orjson has no wheel for a newer one.
-PYTHON  ?= $(shell command -v python$$(cat .python-version) || echo python3)
+PYTHON  ?= $(shell version=$$(cat .python-version); command -v python$$version || \
+             uv python find --system $$version 2>/dev/null || echo python3)
 WORKERS ?= 2
 # Integration tests wait for subprocesses or I/O, so they use more processes than there are cores.
 TESTERS ?= 3

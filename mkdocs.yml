@@ -1,6 +1,6 @@
 # The documentation site; build it with `make docs`. The navigation follows docs/README.md.
 site_name: soma-network
-site_description: A team of long-lived AI agents on your own machines, with no server.
+site_description: A peer network of AI agents that needs only a shared folder.
 site_dir: build/site
 use_directory_urls: false
 strict: true

@@ -1,8 +1,7 @@
 """Unix users that stand for separate machines, with real cron and a git host over SSH.
 
 Each user has what the README requires and no more: `peer` from pipx, logged-in agent programs, and
-an SSH key. No `PEER_*` variable is set, and a user can type only commands that the README shows.
-A command of the coding extensions may also come from a guide to which its paragraph on them links.
+an SSH key. No `PEER_*` variable is set, and a user can type only commands that the guides show.
 """
 
 from __future__ import annotations
@@ -36,7 +35,6 @@ ANSWERS = {
 }
 _SYSTEM_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 _COMMAND_GROUPS = ("task", "member", "forge", "handoff")
-_CODING_COMMANDS = ("do", "task", "forge", "handoff")
 _EXIT_STATUS = re.compile(r"^exit status (\d+)$", re.MULTILINE)
 # The dead proxy stops the programs' telemetry. Only package downloads may leave the machine.
 _PROFILE = """
@@ -94,7 +92,7 @@ class User:
             command: A command line whose subcommand and options are documented; see the module.
             answers: The reply to each prompt, by a regular expression for the screen's last line.
         """
-        _assert_in_readme(command)
+        _assert_in_guides(command)
         with self.open(f"stty cols 80; {command}; printf '\\nexit status %s\\n' $?") as terminal:
             screen = _answer_prompts(terminal, answers or {})
         print(f"{self.name}$ {command}\n{screen}")
@@ -191,15 +189,12 @@ def invite(inviter: User, arguments: str, newcomer: User) -> str:
     return screen + set_up(newcomer, command)
 
 
-def _assert_in_readme(command: str) -> None:
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+def _assert_in_guides(command: str) -> None:
+    pages = [ROOT / "README.md", *ROOT.glob("docs/guides/*.md")]
+    guides = "".join(page.read_text(encoding="utf-8") for page in pages)
     words = shlex.split(command)
-    if words[1] in _CODING_COMMANDS:
-        [paragraph] = re.findall(r"(?m)^## .*coding\n\n((?:.+\n)+)", readme)
-        for path in re.findall(r"\]\((docs/guides/[\w-]+\.md)", paragraph):
-            readme += (ROOT / path).read_text(encoding="utf-8")
     prefix = " ".join(takewhile(str.isalpha, words[: 3 if words[1] in _COMMAND_GROUPS else 2]))
-    examples = re.findall(rf"{prefix}\b[^`\n]*", readme)
+    examples = re.findall(rf"{prefix}\b[^`\n]*", guides)
     options = {word for word in words if word.startswith("--")}
     assert any(options <= set(example.split()) for example in examples), command
 

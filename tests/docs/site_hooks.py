@@ -17,12 +17,12 @@ ROOT = Path(__file__).resolve().parents[2]
 INDEX = "docs/README.md"
 _FIRST_LINK = re.compile(r"^[|-] \[([^]]+)\]\(([^)]+\.md)\)", re.MULTILINE)
 _FILE_FENCE = re.compile(r"^```(\w+) (\S+)$", re.MULTILINE)
-_REFERENCE_PAGES = ("SPEC.md", "CHANGELOG.md", "docs/internals/", "docs/spec/")
+_REFERENCE_PAGES = ("SPEC.md", "CHANGELOG.md", "ARCHITECTURE.md")
 
 
 def on_config(config: MkDocsConfig) -> None:
     """Derive the navigation from the sections of the documentation's index."""
-    navigation: list[object] = [{"Get started": "README.md"}, {"All guides": INDEX}]
+    navigation: list[object] = [{"Get started": "README.md"}, {"Index": INDEX}]
     for section in (ROOT / INDEX).read_text(encoding="utf-8").split("\n## ")[1:]:
         pages = [
             {title: f"docs/{path}".removeprefix("docs/../")}

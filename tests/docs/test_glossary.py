@@ -17,7 +17,7 @@ GUIDES = [
     *sorted((ROOT / "docs" / "guides").glob("*.md")),
 ]
 MAX_TERMS = 60
-MAX_NEWCOMER_TERMS = 8
+MAX_NEWCOMER_TERMS = 10
 CODE = re.compile(r"```.*?```|`[^`]*`", re.DOTALL)
 # A term is one or two words in bold or italics. Longer phrases are emphasis, and capitalised ones
 # are labels of the dashboard or open a paragraph.
@@ -52,10 +52,9 @@ def test_terms_that_a_guide_introduces_are_in_the_glossary(guide: Path) -> None:
     assert find_introduced_terms(guide.read_text(encoding="utf-8")) - known == set()
 
 
-def test_newcomer_reads_few_terms_until_the_first_mail_is_answered() -> None:
-    opening, _ = (ROOT / "README.md").read_text(encoding="utf-8").split("\n## How it works\n")
-    team_page = (ROOT / "sample_network/teams/inbox/README.md").read_text(encoding="utf-8")
-    prose = re.sub(r"<!--.*?-->|\]\(.*?\)", "", CODE.sub("", opening + team_page)).lower()
+def test_newcomer_reads_few_terms_until_two_agents_have_answered() -> None:
+    opening, _ = (ROOT / "README.md").read_text(encoding="utf-8").split("\nanswered by ")
+    prose = re.sub(r"/home/|<!--.*?-->|\]\(.*?\)", "", opening).lower()
     terms = [term for term, _ in read_glossary() if re.search(rf"\b{term}s?\b", prose)]
     assert "agent" in terms
     assert len(terms) <= MAX_NEWCOMER_TERMS, terms

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.interfaces.cli import cli
+from peer.interfaces.cli import cli, list_help_sections
 from peer.interfaces.cli.groups import find_command_words
 from tests.support.peer_cli import ROOT
 
@@ -101,13 +101,7 @@ def test_unknown_word_is_found(line: str, word: str) -> None:
     assert find_unknown_word(line) == word
 
 
-def test_every_system_names_existing_commands_and_an_existing_test() -> None:
-    page = (ROOT / "docs" / "systems.md").read_text(encoding="utf-8")
-    _, *rows = (line.split("|")[1:-1] for line in page.splitlines() if line.startswith("| "))
-    systems = [row for row in rows if not row[0].startswith(" **")]
-    assert len(rows) - len(systems) == 5, "each source document has one heading"
-    for system, commands, test in systems:
-        lines = re.findall(r"`peer ([^`]+)`", commands)
-        assert lines, system
-        assert not any(map(find_unknown_word, lines)), system
-        assert "def test_" in (ROOT / "tests" / test.strip(" `")).read_text(encoding="utf-8")
+def test_index_names_every_command_that_the_help_lists() -> None:
+    index = (ROOT / "docs/README.md").read_text(encoding="utf-8")
+    listed = {name for names in list_help_sections().values() for name in names}
+    assert listed - set(re.findall(r"`peer ([a-z]+)", index)) == set()

@@ -34,6 +34,7 @@ PAGES_WITH_EXAMPLES = [
     if parse_steps(page.read_text(encoding="utf-8"))
 ]
 MAX_README_LINES = 200
+MAX_MANUAL_WORDS = 65_000
 MAX_HIDDEN_COMMAND_CHARS = 80
 UPDATE_HINT = "run `make reference` to update the documentation"
 
@@ -98,6 +99,12 @@ def test_documentation_index_links_to_every_document() -> None:
 
 def test_readme_does_not_exceed_the_maximum_number_of_lines() -> None:
     assert len((ROOT / "README.md").read_text(encoding="utf-8").splitlines()) <= MAX_README_LINES
+
+
+def test_manual_does_not_exceed_the_maximum_number_of_words() -> None:
+    pages = {*ROOT.glob("*.md"), *list_pages()}
+    words = sum(len(page.read_text(encoding="utf-8").split()) for page in pages)
+    assert words <= MAX_MANUAL_WORDS, "say fewer things; see CONTRIBUTING.md"
 
 
 @pytest.mark.integration

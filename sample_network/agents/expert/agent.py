@@ -1,4 +1,4 @@
-"""An agent that answers from its notes, shares its lessons, and rates the insights of others."""
+"""An agent that answers from its notes, shares them, and rates the insights of others."""
 
 import re
 from contextlib import suppress
@@ -24,7 +24,7 @@ def turn(turn: Turn) -> str:
                 turn.share(f"{subject}: {fact}")
                 with NOTES.open("a", encoding="utf-8") as notes:
                     notes.write(f"- {subject}: {fact}\n")
-                report.append(f"Shared a lesson: {subject}.")
+                report.append(f"Shared with the team: {subject}.")
 
     known = parse_facts(NOTES.read_text(encoding="utf-8"))
     heard: dict[str, str] = {}
