@@ -85,11 +85,22 @@ def render_page(name: str, schema: Schema) -> str:
         parts.append(f"{'#' if table is schema else '##'} {table['title']}\n")
         parts += [f"{table['description']}\n"] if "description" in table else []
         parts += [_INTRODUCTION.format(name=name)] if table is schema else []
-        parts.append("".join(_render_rows(table, definitions)))
+        own_keys = table if table is schema else _omit_top_level_keys(table, schema)
+        parts.append("".join(_render_rows(own_keys, definitions)))
+        if omitted := [key for key in table["properties"] if key not in own_keys["properties"]]:
+            names = ", ".join(f"`{key}`" for key in omitted)
+            parts.append(f"It also takes these keys of the first table: {names}.\n")
         for reference in _list_references(table["properties"], definitions):
             if reference not in tables:
                 tables.append(reference)
     return "\n".join(parts)
+
+
+def _omit_top_level_keys(table: Schema, schema: Schema) -> Schema:
+    """Return a table without the keys that the top of the file defines in the same way."""
+    top_level = schema["properties"]
+    own = {key: field for key, field in table["properties"].items() if field != top_level.get(key)}
+    return table | {"properties": own}
 
 
 def _follow_reference(node: Schema, definitions: Schema) -> tuple[Schema, Schema]:

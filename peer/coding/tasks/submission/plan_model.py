@@ -28,9 +28,7 @@ class _SharedKeys(TomlModel):
     A key that is named like a field of `TaskOptions` sets that field.
     """
 
-    kind: TaskKind = Field(
-        default="change", description="Whether the result is a change to the code or a report."
-    )
+    kind: TaskKind = Field(default="change", description="The kind of result.")
     on: str = Field(default="", description="The peer that runs the task.", examples=["server"])
     squad: str = Field(default="", description="The squad whose members may run it.")
     method: str = Field(default="", description="The skill or program that runs it.")
@@ -83,8 +81,7 @@ class TaskTable(_SharedKeys):
     )
     after: list[str] = Field(
         default=[],
-        description="The tasks that must be done first, each as a name from this plan or as at "
-        "least 8 characters of a task's ID.",
+        description="Its predecessors, by name or by at least 8 characters of an ID.",
         examples=[["add-api"]],
     )
 
