@@ -1,4 +1,4 @@
-# Four pool workers that exit after ten idle minutes; see docs/guides/workers.md.
+# Four pool workers that exit after ten idle minutes; see docs/guides/tasks.md.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# One pool worker for each job of an array; see docs/guides/workers.md.
+# One pool worker for each job of an array; see docs/guides/tasks.md.
 #
 #     sbatch --array=1-20 docs/deploy/slurm.sh TOKEN_FILE [OPTIONS OF peer run]
 #

@@ -1,4 +1,4 @@
-"""Reply to each new mail of a turn, as the README's model would. It imports none of our code."""
+"""Reply to each new mail of a turn, as a model would. It imports none of our code."""
 
 import json
 import os

@@ -94,7 +94,30 @@ _result_event() {
     printf '{"type":"result","usage":{"output_tokens":1800},"total_cost_usd":%s,%s}' "$1" "$2"
 }
 
-# --- The README's mailbox ---
+# Add the agent `books`, a script that always gives the same answer.
+add_books() {
+    peer agent add books ~/books --run "echo 12 percent." --yes
+}
+
+# --- The shop in docs/guides/connections.md ---
+
+# Provide the clerk's directory, its token, and a `claude` that asks for a refund of 20 euros once.
+prepare_clerk() {
+    mkdir -p ~/agents/clerk && echo made-up-7Qm2Vx9Lk4 > token.txt || return
+    echo '{"order": 1042, "amount": 20}' > ~/refund.json
+    install_fake_claude "I have dealt with order 1042." \
+        "mv ~/refund.json . && peer call shop POST /refunds --file refund.json >&2"
+}
+
+# Point the clerk at a local server, which ends with the page.
+start_shop() {
+    python -m tests.docs.shop ~/agents/clerk/agent.toml > /dev/null 2>&1 &
+    until grep -qF 127.0.0.1 ~/agents/clerk/agent.toml; do
+        kill -0 $! && sleep 0.2 || return
+    done
+}
+
+# --- The mailbox in docs/guides/mail.md ---
 
 # Provide the files of a clone, and a `claude` that replies to the mail in its prompt.
 prepare_inbox() {

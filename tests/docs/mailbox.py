@@ -1,4 +1,4 @@
-"""Stand in for the reader's mail provider while the README's commands run.
+"""Stand in for the reader's mail provider while the commands of docs/guides/mail.md run.
 
 `python -m tests.docs.mailbox DIR` points the team in DIR at local servers, writes `DIR/password`,
 and runs until it is killed. It lets the reader's mail arrive when `DIR/deliver` appears, and copies

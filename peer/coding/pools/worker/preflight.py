@@ -26,7 +26,7 @@ def check_machine(peer: LocalPeer) -> None:
     if peer.settings[WORK].sandbox == "on" and (problem := find_sandbox_problem(peer)):
         raise HumanNeededError(
             f"a pool worker needs a sandbox ({problem.description})",
-            f"{problem.remedy}; for containers, see docs/guides/workers.md",
+            f"{problem.remedy}; for containers, see docs/guides/tasks.md",
         )
 
 
