@@ -105,14 +105,14 @@ _Registry = Literal[*ALL_REGISTRIES]  # type: ignore[valid-type]
 class RoutineTable(AgentTable):
     """Standing work, as a table `[routines.NAME]`. Without a trigger, it runs only by hand.
 
-    The table `[routines.heartbeat]` gives the built-in heartbeat its `zone` and `engine`.
+    The table `[routines.heartbeat]` gives the default routine its `zone` and `engine`.
     """
 
     model_config = ConfigDict(title="Routine")
 
     text: Annotated[str, Text] = Field(
         "",
-        description="The request for each of its turns. Every routine but the heartbeat needs it.",
+        description="The request for each of its turns. Only the default routine has none.",
         examples=["Report the sales."],
     )
     every: _Schedule = Field(
@@ -136,14 +136,13 @@ class RoutineTable(AgentTable):
     )
     mail: Annotated[str, Text] = Field(
         "",
-        description="The connection of a mailbox, or a folder of it, whose new mails each start a "
-        "turn.",
+        description="The connection of a mailbox, or a folder of it, whose new e-mails each start "
+        "a turn.",
         examples=["mail", "mail/Invoices"],
     )
     engine: _Engines = Field(
         [],
-        description="The [engine for its runs](../guides/routines.md#use-a-cheaper-model), or a "
-        "list with fallbacks. The default is the agent's.",
+        description="The engine for its runs, with any fallbacks. The default is the agent's.",
         examples=[f"{PROGRAM_NAMES[0]}:haiku"],
     )
 
@@ -179,7 +178,9 @@ class AgentFile(TomlModel):
     """The file that [defines an agent](../guides/agents.md). `peer agent add NAME` applies it.
 
     Set at most one of `engine`, `run` and `python`, and put these keys above the first table. A
-    path may start with `~`, and a relative one starts at the agent's directory.
+    path may start with `~`, and a relative one starts at the agent's directory. Save the file as
+    UTF-8, with Windows paths in single quotes. A removed key returns to its default, but a missing
+    or empty file changes nothing.
     """
 
     model_config = ConfigDict(title="agent.toml")
@@ -189,7 +190,7 @@ class AgentFile(TomlModel):
         Field(max_length=limits.line_chars_max),
         BeforeValidator(_remove_line_end),
         checked_by(_check_line),
-    ] = Field("", description="One line that says what it is for.", examples=["Handles orders"])
+    ] = Field("", description="Its purpose, in one line.", examples=["Handles orders"])
     engine: _Engines = Field(
         [],
         description="The [engine](../guides/engines.md) as `ENGINE` or `ENGINE:MODEL`, or a list "
@@ -209,12 +210,17 @@ class AgentFile(TomlModel):
     )
     every: _Schedule | None = Field(
         None,
-        description='The schedule of its heartbeat: an interval, a cron expression or `"never"`. '
-        "The default is every six hours, if it has a goal or a `HEARTBEAT.md`.",
+        description="The schedule of its default routine: an interval, a cron expression or "
+        '`"never"`. The default is every six hours, if it has a goal or a `HEARTBEAT.md`.',
         examples=["6h"],
     )
     budget: float = Field(
-        5, ge=0.01, le=1_000_000, description="Dollars in 24 hours.", examples=[2.5]
+        5,
+        ge=0.01,
+        le=1_000_000,
+        description="Dollars in 24 hours, including its tasks. It does not see the cost of `run` "
+        "or `python`.",
+        examples=[2.5],
     )
     max_turns: int = Field(100, ge=1, le=100_000, description="Turns in 24 hours.", examples=[100])
     timeout: Annotated[str, checked_by(_check_duration)] = Field(
@@ -224,8 +230,8 @@ class AgentFile(TomlModel):
         0,
         ge=0,
         le=MAX_KEEP_DAYS,
-        description="Days after which it [forgets](../guides/memory.md#recall-the-past) mail and "
-        "turns, or 0 for never.",
+        description="Days after which it [forgets](../guides/memory.md#recall-the-past) messages "
+        "and turns, or 0 for never.",
         examples=[365],
     )
     sandbox: bool = Field(
@@ -233,55 +239,65 @@ class AgentFile(TomlModel):
     )
     hosts: Annotated[list[Annotated[str, checked_by(_parse_host)]], Distinct] = Field(
         [],
-        description="The [hosts that it may reach]"
-        "(../guides/agents.md#let-it-reach-a-site-or-a-tool).",
+        description="The hosts that it may reach from the sandbox.",
         examples=[["example.org"]],
     )
     ports: Annotated[list[Annotated[int, Field(ge=1, le=65_535)]], Distinct] = Field(
-        [], description="The ports of this machine that it may reach.", examples=[[5432]]
+        [], description="The ports of this machine that it may reach, on Linux.", examples=[[5432]]
     )
     packages: Annotated[list[_Registry], Distinct] = Field(
-        [], description="The package registries that it may reach.", examples=[["pypi"]]
+        [],
+        description="The package registries that it may reach, or your mirrors of them.",
+        examples=[["pypi"]],
     )
     read: list[_Folder] = Field(
         [],
         max_length=20,
-        description="The [folders that it may read](../guides/agents.md#let-it-read-a-folder).",
+        description="The folders that it may read. None can overlap your keys and logins, the "
+        "shared folder or an agent's directory. Links out of them are not followed. Turns run "
+        "without a folder that is missing.",
         examples=[["~/Documents/shop"]],
     )
     write: list[_Folder] = Field(
         [],
         max_length=20,
-        description="The [folders that it may change](../guides/agents.md#let-it-write-a-folder).",
+        description="The folders that it may change, with undo. The limits of `read` apply. None "
+        "can be hidden, a system folder, on your `PATH` or linked from your start-up files, or "
+        "overlap `read`, `repos` or another agent's folders. It can watch only a subfolder, which "
+        "is then read-only.",
         examples=[["~/Accounts"]],
     )
     web: bool = Field(
         False,
-        description="Whether it may [read public pages](../guides/agents.md#let-it-read-the-web).",
+        description="Whether it may read public pages. Its tool refuses private addresses, sends "
+        "no cookies, runs no JavaScript and ignores your proxy.",
         examples=[True],
     )
     # Only tasks use it, but a file with it must stay valid without the coding tools (FORMAT-190).
     repos: list[_Folder] = Field(
-        [], description="The git repositories in which it may add tasks.", examples=[["~/shop"]]
+        [],
+        description="The git repositories in which it may add tasks. Also give it the `packages`, "
+        "`hosts` and `ports` that they need.",
+        examples=[["~/shop"]],
     )
     accept_from: Annotated[
         list[Annotated[str, Field(pattern=f"^{names.name_pattern}$")]], Distinct
     ] = Field(
         [],
         description="The [agents that it hears](../guides/agents.md#decide-whom-it-hears) without "
-        'your acceptance, or `["all"]`. The list can also restrict them.',
+        'your acceptance, or `["all"]`. If it would need no acceptance, the list '
+        "restricts it: any agent that is left out then needs one.",
         examples=[["reader"]],
     )
     people: People = Field(
         [],
-        description="The [colleagues who may ask it](../guides/chat.md#invite-a-colleague), and to "
-        "whom it may write.",
+        description="The [colleagues who may ask it](../guides/chat.md), and to whom it may write.",
         examples=[["manager"]],
     )
     export: bool = Field(
         False,
-        description="Whether its new insights, questions and mail may [cross links]"
-        "(../guides/clusters.md#let-agents-export).",
+        description="Whether its new insights, questions and messages may [cross links]"
+        "(../guides/clusters.md).",
         examples=[True],
     )
     read_linked: bool | None = Field(
@@ -295,7 +311,7 @@ class AgentFile(TomlModel):
         ge=0,
         le=1_000,
         description="The turns in 24 hours in which it [answers linked clusters]"
-        "(../guides/clusters.md#let-an-agent-answer).",
+        "(../guides/clusters.md).",
         examples=[10],
     )
     answer_files: list[PathText] = Field(
@@ -309,12 +325,13 @@ class AgentFile(TomlModel):
         max_length=50,
         json_schema_extra=_describe_routine_keys,
         description="Each is a table `[routines.NAME]`. A name has up to 40 of `a-z`, `0-9`, `-` "
-        "and `_`.",
+        "and `_`. Give the script of a `when` a full path that no sandboxed agent can write. A "
+        "`watch` cannot overlap your keys, the shared folder or another agent's directory.",
     )
     connections: dict[str, ConnectionTable] = Field(
         {},
         max_length=20,
-        description="The [services that it may call](../guides/connections.md). Each is a table "
+        description="Its [connections](../guides/connections.md). Each is a table "
         "`[connections.NAME]`, named like a routine.",
     )
 

@@ -188,15 +188,14 @@ _Tools = Annotated[
 _Approvers = Annotated[
     People,
     Field(
-        description="The [colleagues](../guides/chat.md#invite-a-colleague) who may also decide "
-        "its held calls.",
+        description="The [colleagues](../guides/chat.md) who may also decide its held calls.",
         examples=[["manager"]],
     ),
 ]
 
 
 class OAuthTable(TomlModel):
-    """The client that you have registered with an [OAuth 2 provider](../guides/oauth.md)."""
+    """The client that you have registered with an [OAuth 2 provider](../guides/connections.md)."""
 
     model_config = ConfigDict(title="OAuth client")
 
@@ -240,7 +239,7 @@ _OAuth = Annotated[
 _Headers = Annotated[
     dict[str, str],
     Field(
-        description="The headers of each request. Write a secret as `${KEY}`.",
+        description="The headers of each call. Write a secret as `${KEY}`.",
         examples=[{"Authorization": "Bearer ${SHOP_TOKEN}"}],
     ),
     checked_by(_check_headers),
@@ -257,7 +256,7 @@ class _Service(AgentTable):
     allow: list[str | RuleTable] = Field(
         [],
         description="The changing calls that [need no approval]"
-        "(../guides/connections.md#let-small-changes-through). A text sets no limit.",
+        "(../guides/connections.md). A text sets no limit.",
         examples=[["POST /notes"], [{"call": "send", "per_day": 20}]],
     )
 
@@ -297,7 +296,7 @@ def _check_single_login(url: str, headers: dict[str, str]) -> None:
 
 
 class HttpApi(_Service):
-    """A connection with `url` is an [HTTP API](../guides/connections.md#add-an-http-api)."""
+    """A connection with `url` is an [HTTP API](../guides/connections.md)."""
 
     model_config = ConfigDict(title="HTTP API")
     _NOUN = "an HTTP API"
@@ -420,7 +419,7 @@ class Mailbox(_Service):
     ] = Field(
         [],
         description="The addresses from which your contact forms and groups send. A rule for "
-        "`reply` also covers the `Reply-To` of their mails.",
+        "`reply` also covers the `Reply-To` of their e-mails.",
         examples=[["website@example.org"]],
     )
     aliases: Annotated[
@@ -455,7 +454,7 @@ SERVICES: tuple[type[_Service], ...] = (HttpApi, RemoteServer, LocalServer, Mail
 def _require_one_service(table: Any) -> Any:
     if len(table.keys() & {"url", "mcp", "imap"}) != 1:
         raise FieldError(
-            "a connection has one service",
+            "a connection has one kind",
             "set url for an HTTP API, imap for a mailbox, or else mcp",
         )
     return table
