@@ -81,9 +81,15 @@ def test_manifests_register_all_hook_classes_and_name_only_existing_objects(
     }
 
 
+def read_guide(root: Path) -> str:
+    """Return the part of the guide to Python that is about extensions."""
+    page = (root / "docs/guides/python.md").read_text(encoding="utf-8")
+    return page.partition("\n## Write an extension\n")[2]
+
+
 def test_extension_of_the_guide_is_short(root: Path) -> None:
     """`tests/docs/test_pages.py` runs it."""
-    guide = (root / "docs/guides/extensions.md").read_text(encoding="utf-8")
+    guide = read_guide(root)
     files = re.findall(r"^```\w+ \S+\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
     assert 0 < "".join(files).count("\n") < MAX_GUIDE_LINES
 
@@ -91,7 +97,7 @@ def test_extension_of_the_guide_is_short(root: Path) -> None:
 def test_guide_supports_existing_modules_and_its_example_uses_no_others(
     root: Path, sources: list[Source]
 ) -> None:
-    guide = (root / "docs/guides/extensions.md").read_text(encoding="utf-8")
+    guide = read_guide(root)
     section = guide.partition("\n## Supported modules\n")[2].partition("\n## ")[0]
     supported = set(re.findall(r"^\| `([\w.]+)` \|", section, re.MULTILINE))
     assert supported <= {get_module_name(each) for each in sources if not get_owner(each.path)}
