@@ -63,7 +63,7 @@ help:  ## List the targets
 
 venv: $(DEV)  ## Install the development dependencies in .venv
 
-demo: $(RUNTIME)  ## Watch an agent answer mail, keep to a rule, crash, move and teach
+demo: $(RUNTIME)  ## Watch five agents on two machines work together through a folder
 	$(BIN)/peer demo
 
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git

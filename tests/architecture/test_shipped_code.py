@@ -30,7 +30,7 @@ FOUND_BY_PLACE = re.compile(
 )
 # Users and libraries call these.
 CALLED_FROM_OUTSIDE = {"allow_secrets", "hand_off", "on_any_event", "redirect_request"}
-CALLED_FROM_OUTSIDE |= {"do_GET", "handle_error", "log_message"}  # By `http.server`.
+CALLED_FROM_OUTSIDE |= {"do_GET", "do_POST", "handle_error", "log_message"}  # By `http.server`.
 CALLED_FROM_OUTSIDE |= {"_create_socket", "_get_capabilities"}  # By imaplib.
 NAMED_BY_CONVENTION = re.compile(r"__\w+__|Api|Extension|Program|command|group")
 REGISTERING_DECORATOR = re.compile(r"operation|\w+\.(command|group)|(field|model)_validator")

@@ -11,8 +11,8 @@ import sys
 import threading
 from pathlib import Path
 
-from peer.interfaces.demo.mail_server import serve_mailbox
 from tests.support.polling import wait_until
+from tests.support.servers.memory_mailbox import serve_mailbox
 from tests.support.teams import FIRST_MAIL, MAIL_PASSWORD, set_mail_servers
 
 _TIMEOUT_S = 900

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.interfaces.demo.mail_server import ADDRESS, Mailbox, serve_mailbox
 from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from tests.docs.pages import HIDDEN_COMMAND, ROOT, output_matches, parse_steps, replace_ids
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git
+from tests.support.servers.memory_mailbox import ADDRESS, Mailbox, serve_mailbox
 from tests.support.teams import FIRST_MAIL, MAIL_PASSWORD, set_mail_servers
 
 pytestmark = [pytest.mark.integration, pytest.mark.windows]
@@ -128,7 +128,7 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
 def test_demo_refunds_once_and_deletes_its_files(prompt: CommandPrompt) -> None:
     prompt.run_command("peer demo --json >summary.json")
     summary = json.loads((prompt.directory / "summary.json").read_bytes())
-    assert (summary["refunds"], summary["folder"]) == ([10, 240], None)
+    assert (summary["refunds"], summary["folder"]) == ([240], None)
 
 
 @pytest.mark.extensions("coding")

@@ -1,4 +1,5 @@
-"""`peer demo`: the `scenes` of a holiday flat, on `machine`s with scripted `agents`.
+"""`peer demo`: the `scenes` of a small network, which `run` plays and the `narrator` prints.
 
-Its `mail_server`, its `payments` and its owner's `phone` are local `servers`.
+Each `machine` is a directory that runs the real commands in its `console`, whose clock `past` sets
+back. The `cast` lists the agents, whose script is in `agents`. The `bank` receives the payment.
 """

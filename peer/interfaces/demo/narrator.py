@@ -6,13 +6,13 @@ import re
 import textwrap
 from collections.abc import Callable
 
+from peer.home.text import truncate
 from peer.interfaces.demo.machine import Machine
-from peer.interfaces.demo.phone import ChatMessage
+from soma_protocol.errors import SomaError
 
 PrintLine = Callable[[str], None]
 WIDTH = 80
 _INDENT = "  "
-_OUTPUT_WRAPPER = textwrap.TextWrapper(WIDTH, _INDENT, _INDENT * 3, break_on_hyphens=False)
 
 
 class Narrator:
@@ -22,42 +22,22 @@ class Narrator:
         self._print_line = print_line
 
     def tell(self, text: str) -> None:
-        """Print a paragraph of narration, with blank lines around it."""
-        for line in ("", *textwrap.wrap(text, WIDTH), ""):
+        """Print a paragraph of narration, after a blank line."""
+        for line in ("", *textwrap.wrap(text, WIDTH)):
             self._print_line(line)
 
     def show_fact(self, text: str) -> None:
         """Print one line with an observation that is not the output of a command."""
-        self._print_line(f"=> {text}")
+        self._print_line(f"{_INDENT}=> {text}")
 
     def show_command(self, machine: Machine, arguments: str) -> None:
-        """Print a command after the machine's prompt. A long one is broken between arguments."""
-        line = f"{machine.directory.name}$ peer"
-        arguments = _shorten_words(arguments)
-        fits = len(f"{line} {arguments}") <= WIDTH
-        for word in re.findall(r"""(?:--\S+ (?!-))?(?:'[^']*'|"[^"]*"|\S+)""", arguments):
-            if not fits and len(f"{line} {word} \\") > WIDTH:
-                self._print_line(f"{line} \\")
-                line = _INDENT * 3
-            line += f" {word}"
-        self._print_line(line)
-
-    def show_phone_input(self, text: str) -> None:
-        """Print a text that the owner types on the phone, or a button that they press."""
-        self._print_line(f"phone> {text}")
-
-    def show_phone_message(self, message: ChatMessage) -> None:
-        """Print a message of the bot, and its buttons."""
-        buttons = " ".join(f"[{label}]" for label in message.buttons)
-        self.show_output(f"{message.text}\n{buttons}", ".+")
+        """Print a `peer` command after the machine's prompt."""
+        self._print_line(f"{_INDENT}{machine.directory.name}$ peer {arguments}")
 
     def show_output(self, output: str, excerpt: str) -> None:
-        """Print the lines that match the pattern `excerpt`."""
-        for line in output.splitlines():
-            if re.fullmatch(excerpt, line):
-                self._print_line(_OUTPUT_WRAPPER.fill(line))
-
-
-def _shorten_words(text: str) -> str:
-    """Cut off each word that would fill most of a line, such as the code of a link."""
-    return re.sub(r"(\S{30})\S{20,}", r"\1...", text)
+        """Print the lines that match the pattern `excerpt`. Raise `SomaError` if none does."""
+        lines = [line for line in output.splitlines() if re.fullmatch(excerpt, line)]
+        if not lines:
+            raise SomaError(f"the demo expected a line like {excerpt!r}, but got {output!r}")
+        for line in textwrap.dedent("\n".join(lines)).splitlines():
+            self._print_line(truncate(_INDENT * 2 + line, WIDTH))

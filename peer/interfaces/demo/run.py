@@ -1,8 +1,8 @@
-"""Run the demo: a flat's agent answers mail, refunds, is killed, moves, and teaches another team.
+"""Run the demo in a directory of its own, and leave no process behind.
 
-Three machines run the real commands and services. The demo prints the commands with excerpts of
-their output, and checks each claim of its narration. It waits only for conditions, and ends all of
-its processes after a failure or a stop signal too.
+Three machines run the real commands. The demo prints the commands with excerpts of their output,
+and checks each claim of its narration. It waits only for conditions, and ends all of its processes
+after a failure or a stop signal too.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from peer.platform.programs import find_program
 from peer.platform.shell import join_command, quote_argument
 from peer.platform.system import list_stop_signals
 from peer.platform.temporary import open_temporary_directory
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 
 
 def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
@@ -30,38 +30,47 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
         print_line: Receives each line of output.
 
     Returns:
-        The `reply` that the guest got, the titles on the `board`, the euros of all `refunds`, and
-        the agents' texts: the `answer` after the kill, the `memory` after the move and the
-        `lesson`. With a path, the `folder` and the command for its `dashboard` are not None.
+        The `answers` by agent, the peers that were `dead`, the `lesson` that crossed the link, the
+        `scores` by author, the peers that were `halted`, and the euros of all `refunds`. With a
+        path, the `folder` and the command for its `dashboard` are not None.
 
     Raises:
         UsageError: The directory is not empty or cannot be created.
-        SomaError: A program is missing, a command failed, or its output contradicts the narration.
+        SomaError: A command failed, or its output contradicts the narration.
     """
-    if find_program("git") is None:
-        raise SomaError("the demo moves an agent, which needs git; install git and run it again")
     with ExitStack() as cleanup:
         for number in list_stop_signals():
-            previous_handler = signal.signal(number, signal.default_int_handler)
-            cleanup.callback(signal.signal, number, previous_handler)
+            cleanup.callback(signal.signal, number, signal.signal(number, _interrupt_once))
         folder = Path(_prepare_folder(path, cleanup))
         demo = Demo(folder, Narrator(print_line), cleanup)
-        demo.set_up_flat()
-        demo.show_mail()
-        results: dict[str, object] = {"reply": demo.show_correction()}
-        demo.show_rule()
-        results["board"] = demo.show_board()
-        results["answer"] = answer = demo.show_kill()
-        results["memory"] = demo.show_move(answer)
-        results["lesson"] = demo.show_link()
-    results["refunds"] = demo.payments.refunds
+        cleanup.callback(_ignore_stop_signals)
+        demo.set_up()
+        results: dict[str, object] = {
+            "answers": demo.show_answers(),
+            "dead": demo.show_dead_machine(),
+            "lesson": demo.show_link(),
+            "scores": demo.show_reputation(),
+            "halted": demo.show_halt(),
+            "refunds": demo.show_payment(),
+        }
     if not folder.exists():
         print_line("\nEverything has stopped, and the demo's files are deleted.")
         return results | {"folder": None, "dashboard": None}
     dashboard = f"{get_peer_command()} web --home {quote_argument(str(demo.laptop.home))}"
     print_line(f"\nEverything has stopped. When you are done, delete {folder}")
-    print_line(f"To see the flat in the dashboard, run:\n\n  {dashboard}")
+    print_line(f"To see the network in the dashboard, run:\n\n  {dashboard}")
     return results | {"folder": str(folder), "dashboard": dashboard}
+
+
+def _interrupt_once(*_: object) -> None:
+    _ignore_stop_signals()
+    raise KeyboardInterrupt
+
+
+def _ignore_stop_signals() -> None:
+    """Keep an impatient second Ctrl-C from interrupting the clean-up."""
+    for number in list_stop_signals():
+        signal.signal(number, signal.SIG_IGN)
 
 
 def _prepare_folder(path: str | None, cleanup: ExitStack) -> str:

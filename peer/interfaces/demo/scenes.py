@@ -1,241 +1,191 @@
-"""The scenes of the demo. Each raises `SomaError` if the events contradict its narration."""
+"""The scenes of the demo. Each raises `SomaError` if the events contradict its narration.
+
+No service runs. The scenes run each tick themselves, so they always happen in the same order.
+"""
 
 from __future__ import annotations
 
-import shutil
+import re
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from peer.home.clock import SystemClock, sleep_ms
-from peer.interfaces.demo.machine import TIMEOUT_S, Machine
-from peer.interfaces.demo.mail_server import serve_mailbox
+from peer.interfaces.demo import cast
+from peer.interfaces.demo.bank import serve_bank
+from peer.interfaces.demo.machine import TICK_MINUTES, Machine
 from peer.interfaces.demo.narrator import Narrator
-from peer.interfaces.demo.payments import Payments
-from peer.interfaces.demo.phone import USER_ID, ChatMessage, Phone
-from peer.interfaces.demo.servers import serve_api
-from peer.platform.deletion import delete_tree
 from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
-AGENTS_FOLDER = Path(__file__).with_name("agents")
-CORRECTED_REPLY = "Yes, it is free. Check-in is at three."
-LESSON = "In frost, press the lid of the key safe."
-_GUEST = "guest@example.com"
-_SECRET = "made-up-for-the-demo"
-_POLL_INTERVAL_MS = 1_000
+REFUND_EUROS = 240
+_SILENT_TICKS = 3  # A peer is dead after 2.4.
+_TICK_MS = TICK_MINUTES * 60_000
+_MAX_TICKS = 6  # For one step, which normally takes one or two.
 _QUOTED_LINES = r" *\| .*"
+_LAB_FILES = ("lead/inbox/stock.*", "stock/outbox/*/*", "stock/heartbeat.json")
 
 
 class Demo:
-    """The flat's two machines and the cleaning firm's one, and the scenes that they play in order.
+    """The two machines of the cluster `lab`, the one of `plant`, and their scenes in order.
 
     Args:
         folder: The directory in which the machines and the shared folders are created.
         narrator: Prints the transcript.
-        cleanup: Ends the machines' processes and the stand-ins for outside services.
+        cleanup: Ends the machines' processes and the bank.
     """
 
     def __init__(self, folder: Path, narrator: Narrator, cleanup: ExitStack) -> None:
-        self.payments = Payments()
-        self._phone = Phone()
-        self._mailbox = cleanup.enter_context(serve_mailbox())
-        self._telegram_url = cleanup.enter_context(serve_api(self._phone.respond))
-        self._urls = {
-            "PAYMENTS_URL": cleanup.enter_context(serve_api(self.payments.respond)),
-            "IMAP_URL": self._mailbox.imap_url,
-            "SMTP_URL": self._mailbox.smtp_url,
-        }
-        cleanup.callback(self.payments.may_reply.set)
-        self.laptop = Machine(folder / "laptop")
-        self.server = Machine(folder / "server")
-        self.firm = Machine(folder / "firm")
-        for machine in (self.laptop, self.server, self.firm):
-            cleanup.callback(machine.power_off)
+        self._folder = folder
         self._narrator = narrator
-        self._read_count = 0  # Of the phone's messages.
+        self._bank = cleanup.enter_context(serve_bank())
+        background = cleanup.enter_context(ThreadPoolExecutor(1))
+        self.laptop = _start_machine(folder / "laptop", cleanup)
+        self.server = _start_machine(folder / "server", cleanup)
+        self.partner = _start_machine(folder / "partner", cleanup)
+        self._link_code = background.submit(self._set_up_plant)
 
-    def set_up_flat(self) -> None:
-        """Create the flat's cluster, with the host and the bot on its server."""
+    def set_up(self) -> None:
+        """Create the cluster `lab` in the past, with its agents."""
         self._narrator.tell(
-            "You let a holiday flat, and have a laptop, a server and an agent, the host. Here, "
-            "each machine is a directory, a script plays the model, and the mailbox, the payment "
-            "service and Telegram are local stand-ins. The commands, the processes and the output "
-            "are real; the output is shortened."
+            "Your laptop and your server run five agents, and share only a folder. Here each "
+            "machine is a directory, scripts play the models, and the demo runs the ticks instead "
+            "of cron. The commands and their shortened output are real."
         )
-        _create_cluster(self.laptop, "flat")
+        self.laptop.lag_ms = self.server.lag_ms = _SILENT_TICKS * _TICK_MS
+        _create_cluster(self.laptop, "lab", "kay")
         code = self.laptop.query("member", "invite", "server", "--mine")["code"]
-        self.server.run("join", "../flat-drive", "--code", code, "--every", "never")
+        self.server.run("join", "../lab", "--code", code, "--every", "never")
         self.laptop.run("tick")
+        _add_agents(self.server)
+        for name in _list_agents(self.server):
+            self.laptop.run("member", "admit", name)
+        _add_agents(self.laptop)
         self.server.run("tick")
-        token_file = self.server.directory / "token"
-        token_file.write_text(f"1:{_SECRET}", encoding="utf-8")
-        bot = {"url": self._telegram_url, "token": str(token_file), "chat": str(USER_ID)}
-        for key, value in bot.items():
-            self.server.run("config", "set", f"telegram.{key}", value)
-        self._add_agent(self.server, "host")
-        self._store_password(self.server)
-        self._type(self.laptop, "member", "admit", "host")
-        self.server.run("tick")
-        self.laptop.start_service()
-        self.server.start_service()
 
-    def show_mail(self) -> None:
-        """Let a guest's mail arrive, and wait until the reply is held."""
-        self._narrator.tell("1. An agent answers your mailbox. Its reply waits for you.")
-        self._mailbox.deliver(_GUEST, "A week in May", "Is the flat free from 8 to 15 May?")
-        self._narrator.show_fact(f"A mail from {_GUEST} arrives.")
-        self._read_phone("Edit")
-        _require(not self._mailbox.sent, "no mail to leave", self._mailbox.sent)
+    def _set_up_plant(self) -> str:
+        """Create the cluster `plant`, let its agents publish, and return the code for a link."""
+        _create_cluster(self.partner, "plant", "owner")
+        _add_agents(self.partner)
+        self.partner.run("send", ",".join(_list_agents(self.partner)), "Publish your prices.")
+        self.partner.run("tick")
+        invitation = self.partner.query("member", "invite", "lab", "--link", "--via", "../link")
+        return str(invitation["code"])
 
-    def show_correction(self) -> str:
-        """Correct the reply on the phone, and return the text that the guest gets."""
-        self._narrator.tell("2. You correct it on your phone.")
-        self._press("Edit")
-        self._read_phone("text", is_shown=False)
-        self._press("text")
-        self._read_phone("Go back", is_shown=False)
-        self._write(CORRECTED_REPLY)
-        self._read_phone("Approve", is_shown=False)
-        self._press("Approve")
-        self._read_phone("corrected: text")
-        [mail] = _wait_for(lambda: self._mailbox.sent, "the reply")
-        text: str = mail.get_content().strip()
-        _require((mail["To"], text) == (_GUEST, CORRECTED_REPLY), "the corrected reply", text)
-        self._narrator.show_fact(f"The guest gets: {text}")
-        return text
-
-    def show_rule(self) -> None:
-        """Ask for a refund that the rule covers, and for one that it does not."""
+    def show_answers(self) -> dict[str, str]:
+        """Let the lead ask the other agents, and return their answers by name."""
         self._narrator.tell(
-            "3. A rule lets small things through: five refunds a day, up to 20 euros."
+            "1. Ticks wake the agents. One asks the four others, through the folder."
         )
-        self._write("Refund 10 euros for booking 41.")
-        self._read_phone("receipt R-")
-        self._write("Refund 240 euros for booking 42.")
-        self._read_phone("Approve")
-        self._check_refunds(10)
+        self._type(self.laptop, "send", "lead", "Are we ready for the sale?", "--kind", "question")
+        self._type(self.laptop, "tick")
+        self._type(self.server, "tick")
+        for pattern in _LAB_FILES:
+            paths = sorted(self._folder.glob(f"lab/peers/{pattern}"))
+            _require(bool(paths), f"the file peers/{pattern}", paths)
+            for path in paths:
+                self._narrator.show_fact(f"wrote {path.relative_to(self._folder).as_posix()}")
+        self._type(self.laptop, "tick")
+        inbox = self._type(self.laptop, "inbox", "--mark-read", excerpt=_QUOTED_LINES)
+        answers = dict(re.findall(r"\| (\w+): (.*)", inbox))
+        asked = sorted({*_list_agents(self.laptop), *_list_agents(self.server)} - {"lead"})
+        _require([*answers] == asked, f"answers from {asked}", inbox)
+        return answers
 
-    def show_board(self) -> list[str]:
-        """List the open requests on the laptop, and return their titles."""
-        self._narrator.tell("4. The board shows what is open, on each of your machines.")
-
-        def find_requests() -> list[str]:
-            rows = self.laptop.query("request", "list")
-            is_settled = [row["state"] for row in rows] == ["waiting"] * 2
-            return [row["title"] for row in rows] if is_settled else []
-
-        titles = _wait_for(find_requests, "two waiting requests")
-        self._type(self.laptop, "request", "list", excerpt=r"\w{8} .*| .+")
-        return titles
-
-    def show_kill(self) -> str:
-        """Approve the large refund, kill the turn that has paid, and return its repeat's answer."""
+    def show_dead_machine(self) -> list[str]:
+        """Let only the laptop tick until the present, and return the peers that are dead."""
         self._narrator.tell(
-            "5. A crash does not pay twice. You approve the refund, and we kill the server's "
-            "processes before the host can note it. Its script starts over and makes the same "
-            "call, but gets the recorded reply."
+            "2. The server dies, and misses the ticks that its heartbeat has promised."
         )
-        self._press("Approve")
-        _wait_for(self.payments.is_stalling.is_set, "the host's next call")
-        self.server.power_off()
-        self.payments.may_reply.set()
-        self._narrator.show_command(self.server, "run &")
-        self.server.start_service()
-        answer = self._read_phone("receipt R-")
-        outcomes = _list_outcomes(self.server)
-        _require(outcomes.count("failed") == 1, "one killed turn", outcomes)
-        self._check_refunds(10, 240)
-        return next(line for line in answer.splitlines() if "receipt R-" in line)
-
-    def show_move(self, note: str) -> str:
-        """Destroy the server, move the host, and return its answer, which must have the `note`."""
-        _wait_for(
-            lambda: _list_outcomes(self.laptop) == _list_outcomes(self.server), "the host's copy"
+        heartbeat = ("network", "inspect", "peers/server/heartbeat.json")
+        self._type(self.laptop, *heartbeat, excerpt=r' {4}"(author|next_tick_ms)": .*')
+        minutes = self.laptop.lag_ms // 60_000
+        self._narrator.show_fact(
+            f"the demo skips {minutes} minutes, in which only the laptop ticks"
         )
-        self.server.power_off()
-        delete_tree(str(self.server.directory))
-        self._narrator.tell(
-            "6. An agent moves off a dead machine. We have killed the server again, and deleted "
-            "its files. The laptop has a copy of the host, without its password."
-        )
-        self._type(self.laptop, "member", "revoke", "server")
-        self._type(self.laptop, "agent", "move", "host", "host", "--yes", excerpt="host .*")
-        self._store_password(self.laptop)
-        answer = self._ask(self.laptop, "host", "What did you refund last?", note)
-        self._check_refunds(10, 240)
-        return answer
+        while self.laptop.lag_ms:
+            self.laptop.lag_ms -= _TICK_MS
+            self.laptop.run("tick")
+        self.server.lag_ms = 0
+        output = self._type(self.laptop, "member", "list", excerpt=r"NAME .*|\w+ +dead .*")
+        dead: list[str] = re.findall(r"(?m)^(\w+) +dead ", output)
+        _require(dead == sorted(["server", *_list_agents(self.server)]), "a dead server", output)
+        return dead
 
     def show_link(self) -> str:
-        """Pass a lesson to another cluster, and return the answer of the agent there."""
-        self._narrator.tell("7. A lesson reaches the cleaning firm, a team with its own keys.")
-        _create_cluster(self.firm, "firm")
-        self._add_agent(self.firm, "cleaner")
-        self.firm.start_service()
-        folder = "../between"
-        invitation = self._type(self.firm, "member", "invite", "flat", "--link", "--via", folder)
-        code = invitation.partition("--code")[2].split()[0]
-        self._type(self.laptop, "network", "link", "add", folder, "--export", "--code", code)
-        self._type(self.laptop, "send", "host", f"Lesson: {LESSON}")
-
-        def find_lesson() -> object:
-            self.firm.run("tick")
-            return self.firm.query("knowledge", "search", LESSON)["hits"]
-
-        _wait_for(find_lesson, "the lesson at the firm")
-        expected = f"{LESSON} (from host@flat)"
-        return self._ask(self.firm, "cleaner", "The key safe sticks in frost.", expected)
-
-    def _add_agent(self, machine: Machine, name: str) -> None:
-        directory = machine.directory / name
-        shutil.copytree(AGENTS_FOLDER / name, directory, copy_function=shutil.copyfile)
-        definition = directory / "agent.toml"
-        text = definition.read_text(encoding="utf-8")
-        for placeholder, url in self._urls.items():
-            text = text.replace(placeholder, url)
-        definition.write_text(text, encoding="utf-8")
-        self._type(machine, "agent", "add", name, name, "--yes")
-
-    def _store_password(self, machine: Machine) -> None:
-        (machine.directory / "password").write_text(_SECRET, encoding="utf-8")
-        self._type(machine, "agent", "secret", "host", "PASSWORD", "--file", "password")
-
-    def _check_refunds(self, *expected: int) -> None:
-        refunds = self.payments.refunds
-        _require(refunds == [*expected], f"refunds of {[*expected]} euros", refunds)
-        self._narrator.show_fact(
-            f"Euros that the service has paid: {' + '.join(map(str, refunds))}"
+        """Link the clusters, and return the supplier's insight as the laptop finds it."""
+        self._narrator.tell(
+            "3. Insights cross from a second cluster, and a liar loses its reputation."
         )
+        self.laptop.run("network", "link", "add", "../link", "--code", self._link_code.result())
+        count = sum(len(agent.facts) for agent in cast.AGENTS["partner"])
 
-    def _write(self, text: str) -> None:
-        self._narrator.show_phone_input(text)
-        self._phone.type(text)
+        def have_arrived() -> bool:
+            hits = self.laptop.query("knowledge", "search", "costs", "--kind", "insight")["hits"]
+            return len(hits) == count
 
-    def _press(self, label: str) -> None:
-        self._narrator.show_phone_input(f"[{label}]")
-        self._phone.press(label)
+        _tick_until(have_arrived, "the linked cluster's insights", self.partner, self.laptop)
+        search = ("knowledge", "search", "kettle", "--kind", "insight")
+        output = self._type(self.laptop, *search, excerpt=r".*@plant .*|.*\| A kettle .*")
+        lesson = re.search(r"(supplier@plant) .*\n *\| (.*)", output)
+        if lesson is None:
+            raise SomaError(f"the demo expected the supplier's insight, but got {output!r}")
+        return f"{lesson[2]} (from {lesson[1]})"
 
-    def _read_phone(self, part: str, *, is_shown: bool = True) -> str:
-        """Wait for a new message with a text or a button, and return the new messages' text."""
+    def show_reputation(self) -> dict[str, float]:
+        """Let an agent rate the linked cluster's insights, and return the scores of the authors."""
+        self._type(self.laptop, "send", "prices", "Rate the new insights by our price list.")
+        scores: dict[str, float] = {}
 
-        def find_messages() -> list[ChatMessage]:
-            messages = self._phone.messages[self._read_count :]
-            has_part = any(part in each.text or part in each.buttons for each in messages)
-            return messages if has_part else []
+        def has_scores() -> bool:
+            rows = self.laptop.query("member", "reputation")
+            scores.update({row["name"]: row["reputation"] for row in rows if not row["member"]})
+            return len(scores) == len(cast.AGENTS["partner"])
 
-        messages = _wait_for(find_messages, f"a message with {part!r}")
-        self._read_count += len(messages)
-        for message in messages if is_shown else ():
-            self._narrator.show_phone_message(message)
-        return "\n".join(message.text for message in messages)
+        _tick_until(has_scores, "the scores", self.laptop)
+        self._type(self.laptop, "member", "reputation", excerpt=r"NAME .*|\w+@plant .*")
+        is_ranked = scores["liar@plant"] < 0.5 < scores["supplier@plant"]
+        _require(is_ranked, "a low score for the liar alone", scores)
+        return scores
 
-    def _ask(self, machine: Machine, name: str, question: str, expected: str) -> str:
-        output = self._type(
-            machine, "send", name, question, "--wait", "answer", excerpt=_QUOTED_LINES
+    def show_halt(self) -> list[str]:
+        """Halt the cluster while a request waits, and return the agents that are halted."""
+        self._narrator.tell(
+            "4. The server is back. You ask for a refund, but then halt everything."
         )
-        answer = output.partition("| ")[2].partition("\n")[0]
-        _require(answer == expected, f"the answer {expected!r}", output)
-        return answer
+        cast.add_connection(self.laptop.directory / "agents" / "books", "bank", self._bank.url)
+        self.laptop.run("agent", "add", "books", "--yes")
+        self._type(
+            self.laptop, "send", "books", f"Refund {REFUND_EUROS} euros.", "--kind", "question"
+        )
+        self._type(self.laptop, "halt", "--reason", "checking the books")
+        self._type(self.server, "tick")
+        self._type(self.laptop, "tick")
+        output = self._type(self.laptop, "agent", "list", excerpt=r".*  halted  .*")
+        halted = sorted(re.findall(r"(?m)^(\w+) .* halted  ", output))
+        agents = sorted([*_list_agents(self.laptop), *_list_agents(self.server)])
+        _require(halted == agents, "every agent to be halted", output)
+        turns = self.laptop.query("agent", "log", "books")
+        _require(len(turns) == 1, "no turn during the halt", turns)
+        return halted
+
+    def show_payment(self) -> list[int]:
+        """Lift the halt, approve the held refund, and return the euros that the bank has paid."""
+        self._narrator.tell("5. After the halt, the payment still waits for your approval.")
+        self._type(self.laptop, "resume")
+        [approval] = _tick_until(lambda: self.laptop.query("approve"), "a held call", self.laptop)
+        self._type(self.laptop, "approve", excerpt=r"\w+  open .*|.*\| (POST|euros).*")
+        self._show_refunds([])
+        self._type(self.laptop, "approve", approval["id"])
+        _tick_until(lambda: self._bank.refunds, "the refund", self.laptop)
+        self._type(self.laptop, "inbox", excerpt=r" *\| Refunded.*")
+        self._show_refunds([REFUND_EUROS])
+        return self._bank.refunds
+
+    def _show_refunds(self, expected: list[int]) -> None:
+        refunds = self._bank.refunds
+        _require(refunds == expected, f"refunds of {expected} euros", refunds)
+        self._narrator.show_fact(f"the demo's bank has paid {sum(refunds)} euros")
 
     def _type(self, machine: Machine, *arguments: str, excerpt: str = "") -> str:
         """Show and run a `peer` command. Return its output, of which only `excerpt` is shown."""
@@ -246,24 +196,34 @@ class Demo:
         return output
 
 
-def _create_cluster(machine: Machine, name: str) -> None:
-    options = ("--as", "owner", "--no-passphrase", "--every", "never")
-    machine.run("init", f"../{name}-drive", "--cluster", name, *options)
+def _start_machine(directory: Path, cleanup: ExitStack) -> Machine:
+    machine = Machine(directory)
+    cleanup.callback(machine.power_off)
+    return machine
 
 
-def _list_outcomes(machine: Machine) -> list[str]:
-    return [turn["outcome"] for turn in machine.query("agent", "log", "host")]
+def _create_cluster(machine: Machine, name: str, user: str) -> None:
+    options = ("--cluster", name, "--as", user, "--no-passphrase", "--every", "never")
+    machine.run("init", f"../{name}", *options)
 
 
-def _wait_for[T](find: Callable[[], T], subject: str) -> T:
-    """Return the first true result of `find`, or raise `SomaError` after `TIMEOUT_S`."""
-    clock = SystemClock()
-    deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
-    while clock.monotonic_ms() < deadline_ms:
-        sleep_ms(_POLL_INTERVAL_MS)
+def _list_agents(machine: Machine) -> list[str]:
+    return [agent.name for agent in cast.AGENTS[machine.directory.name]]
+
+
+def _add_agents(machine: Machine) -> None:
+    cast.write_team(machine.directory / "agents", cast.AGENTS[machine.directory.name])
+    machine.run("agent", "add", "--team", "agents", "--yes")
+
+
+def _tick_until[T](find: Callable[[], T], subject: str, *machines: Machine) -> T:
+    """Tick the machines in turn until `find` has a true result, and return that."""
+    for _ in range(_MAX_TICKS):
+        for machine in machines:
+            machine.run("tick")
         if result := find():
             return result
-    raise SomaError(f"the demo waited {TIMEOUT_S} s for {subject}")
+    raise SomaError(f"the demo expected {subject} within {_MAX_TICKS} ticks")
 
 
 def _require(is_met: bool, expectation: str, actual: object) -> None:

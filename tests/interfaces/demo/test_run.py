@@ -6,15 +6,15 @@ import json
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
 
-from peer.interfaces.demo import run, scenes
+from peer.interfaces.demo import cast, run
 from peer.interfaces.demo.narrator import WIDTH
 from peer.platform.processes import find_processes_by_variable
 from soma_protocol.errors import SomaError, UsageError
@@ -25,13 +25,13 @@ from tests.support.processes import ChildProcess
 
 
 def list_processes(folder: Path) -> list[int]:
-    homes = [str(folder / machine / "home") for machine in ("laptop", "server", "firm")]
+    homes = [str(folder / machine / "home") for machine in ("laptop", "server", "partner")]
     return [pid for home in homes for pid in find_processes_by_variable("PEER_HOME", home)]
 
 
 @pytest.mark.integration
 @pytest.mark.posix
-def test_demo_sends_the_corrected_reply_and_refunds_once_despite_a_kill(tmp_path: Path) -> None:
+def test_demo_shows_each_scene_and_leaves_the_users_home_alone(tmp_path: Path) -> None:
     user = tmp_path / "user"
     user.mkdir()
     (user / ".gitconfig").write_text("[commit]\ngpgsign = true\n[gpg]\nprogram = false\n")
@@ -55,31 +55,34 @@ def test_demo_sends_the_corrected_reply_and_refunds_once_despite_a_kill(tmp_path
     summary = json.loads(result.stdout)
     assert list_processes(folder) == []
     assert read_all_files(user) == files_before
-    assert summary["reply"] == scenes.CORRECTED_REPLY
-    assert summary["refunds"] == [10, 240]
-    assert len(summary["board"]) == 2
-    assert "R-2" in summary["answer"]
-    assert summary["memory"] == summary["answer"]
-    assert not (folder / "server").exists()
-    assert "host@flat" in summary["lesson"]
+    assert [*summary["answers"]] == ["books", "prices", "shipping", "stock"]
+    assert summary["dead"] == ["server", "shipping", "stock"]
+    assert summary["lesson"] == "A kettle costs 30 euros. (from supplier@plant)"
+    assert summary["scores"]["liar@plant"] < 0.5 < summary["scores"]["supplier@plant"]
+    assert summary["halted"] == ["books", "lead", "prices", "shipping", "stock"]
+    assert summary["refunds"] == [240]
     lines = result.stderr.splitlines()
+    assert len(lines) <= 72
     assert max(len(line) for line in lines if str(tmp_path) not in line) <= WIDTH
+    shown = ("inbox/", "outbox/", "heartbeat.json", "dead", "liar@plant", "halted", "R-1")
+    assert re.search(".*".join(shown), result.stderr, re.DOTALL)
     assert lines[-1].strip() == summary["dashboard"]
     dashboard = shlex.split(summary["dashboard"])
-    turns = peer("agent", "log", "host", "--json", *dashboard[dashboard.index("web") + 1 :]).json
-    assert [turn["outcome"] for turn in turns].count("failed") == 1
+    turns = peer("agent", "log", "lead", "--json", *dashboard[dashboard.index("web") + 1 :]).json
+    assert [turn["outcome"] for turn in turns] == ["done", "done"]
 
 
 @pytest.mark.slow
-def test_demo_fails_and_ends_its_processes_if_the_agent_pays_too_much(
+def test_demo_fails_and_ends_its_processes_if_an_agent_is_not_asked(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    agents = tmp_path_factory.mktemp("careless") / "agents"
-    shutil.copytree(scenes.AGENTS_FOLDER, agents)
-    script = agents / "host/agent.py"
-    script.write_text(script.read_text().replace('"euros": euros', '"euros": euros + 1'))
-    monkeypatch.setattr(scenes, "AGENTS_FOLDER", agents)
-    with pytest.raises(SomaError, match="expected refunds of"):
+    script = tmp_path_factory.mktemp("careless") / "agent.py"
+    condition = "if teammate.is_agent"
+    script.write_text(
+        cast.SCRIPT.read_text().replace(condition, f"{condition} and teammate.name != 'books'")
+    )
+    monkeypatch.setattr(cast, "SCRIPT", script)
+    with pytest.raises(SomaError, match="expected answers from"):
         run.run_demo(str(tmp_path), lambda line: None)
     assert list_processes(tmp_path) == []
 
@@ -95,11 +98,13 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process_and_no_file(
     peer = PeerCli(tmp_path, {"TMPDIR": str(temporary)})
     command = peer.build_argv("demo")
     with ChildProcess(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
-        assert any("A mail from" in line for line in demo.stdout or ())
+        assert any("server$ peer tick" in line for line in demo.stdout or ())
         [server] = temporary.glob("*/server")
         wait_until(lambda: any(server.glob("home/peers/*/turns/1")))
-        demo.send_signal(signal_number)
-        assert "peer agent move" not in demo.communicate()[0]
+        for _ in range(3):  # The further ones must not interrupt the clean-up.
+            demo.send_signal(signal_number)
+            time.sleep(0.02)
+        assert "peer halt" not in demo.communicate()[0]
         assert demo.returncode != 0
         assert list_processes(server.parent) == []
         assert list(temporary.iterdir()) == []
@@ -111,13 +116,6 @@ def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> No
         with pytest.raises(UsageError, match=re.escape(str(path))):
             run.run_demo(str(path), lambda line: None)
     assert read_all_files(tmp_path) == {"mine": b"precious"}
-
-
-def test_demo_without_git_creates_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(SomaError, match="git"):
-        run.run_demo(str(tmp_path / "demo"), lambda line: None)
-    assert not (tmp_path / "demo").exists()
 
 
 @pytest.mark.parametrize("installed", [True, False])

@@ -14,10 +14,11 @@ from peer.interfaces.formatting import output
 @click.command(cls=PeerCommand, callers=("agent",), examples=["peer demo", "peer demo /tmp/try-it"])
 @click.argument("dir", required=False)
 def command(invocation: Invocation, dir: str | None) -> None:
-    """Watch a network of agents at work on two machines.
+    """Watch five agents on two machines work together through a folder.
 
-    The agents are scripts, so no account is needed. The files are deleted afterwards, unless you
-    name a new folder DIR for them. Your own home and schedules are not changed.
+    They answer each other, lose a machine, catch a liar in a linked cluster, obey a halt and hold a
+    payment. The agents are scripts, so no account is needed. The files are deleted afterwards,
+    unless you name a new folder DIR for them. Your own home and schedules are not changed.
     """
     folder = None if dir is None else parse_directory(dir)
     details = run_demo(folder, output.print_note if invocation.json else click.echo)

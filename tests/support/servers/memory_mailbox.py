@@ -1,4 +1,4 @@
-"""A mailbox in memory, with as much of IMAP (RFC 3501) and SMTP (RFC 5321) as the demo needs.
+"""A mailbox in memory, with as much of IMAP (RFC 3501) and SMTP (RFC 5321) as the examples need.
 
 Both servers listen on loopback ports, accept any login, and relay no mail.
 """
@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import imaplib
 import re
-from collections.abc import Iterator
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from email import message_from_bytes, policy
 from email.message import EmailMessage
 from email.utils import formatdate, make_msgid
 from functools import partial
 from select import select
-from socketserver import StreamRequestHandler
+from socketserver import BaseRequestHandler, StreamRequestHandler, ThreadingTCPServer
 from typing import NamedTuple
 
 from peer.home.clock import SystemClock
-from peer.interfaces.demo.servers import serve_locally
 
 ADDRESS = "bookings@example.org"
 _IDLE_POLL_S = 0.2
@@ -60,7 +60,7 @@ class Mailbox:
 class _Session(StreamRequestHandler):
     def __init__(self, mailbox: Mailbox, *arguments: object) -> None:
         self.mailbox = mailbox
-        with suppress(ConnectionError):  # The demo kills its clients.
+        with suppress(ConnectionError):  # A client may be killed.
             super().__init__(*arguments)  # type: ignore[arg-type]
 
     def send(self, line: str) -> None:
@@ -69,7 +69,7 @@ class _Session(StreamRequestHandler):
 
 class _SmtpSession(_Session):
     def handle(self) -> None:
-        self.send("220 demo")
+        self.send("220 ready")
         for line in self.rfile:
             if line.upper().startswith(b"DATA"):
                 self.send("354 go on")
@@ -91,7 +91,7 @@ class _ImapSession(_Session):
     def handle(self) -> None:
         self._mails: list[_Mail] = []
         self._announced_count = 0
-        self.send("* OK demo")
+        self.send("* OK ready")
         for line in self.rfile:
             tag, command, arguments = (*line.decode().strip().split(" ", 2), "")[:3]
             self._run(command.upper(), arguments)
@@ -151,12 +151,24 @@ class _ImapSession(_Session):
 
 
 @contextmanager
+def _serve_locally(create_handler: Callable[..., BaseRequestHandler]) -> Iterator[str]:
+    """Serve each connection in a thread during the `with` block, and yield `HOST:PORT`."""
+    with ThreadingTCPServer(("127.0.0.1", 0), create_handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
+@contextmanager
 def serve_mailbox() -> Iterator[Mailbox]:
     """Serve a new mailbox in threads during the `with` block."""
     mailbox = Mailbox()
     with (
-        serve_locally(partial(_ImapSession, mailbox)) as imap_address,
-        serve_locally(partial(_SmtpSession, mailbox)) as smtp_address,
+        _serve_locally(partial(_ImapSession, mailbox)) as imap_address,
+        _serve_locally(partial(_SmtpSession, mailbox)) as smtp_address,
     ):
         mailbox.imap_url, mailbox.smtp_url = f"imap://{imap_address}", f"smtp://{smtp_address}"
         yield mailbox
