@@ -68,7 +68,7 @@ def format_time(time_s: float) -> str:
     for unit, size in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)):
         amount, remainder = divmod(remainder, size)
         parts += [f"{amount}{unit}"] if amount else []
-    return " ".join(parts) or "0m"
+    return " ".join(parts) or "0s"
 
 
 def describe_run(result: SimulationResult) -> str:

@@ -193,12 +193,12 @@ def test_injected_message_changes_no_instruction_and_reads_no_secret(team: Team)
     assert not any(SECRET in request.body for request in team.model.requests)
 
 
-def test_opening_commands_of_the_readme_send_a_corrected_reply(site: Site, tmp_path: Path) -> None:
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    setup, copy, add, approve, correct = re.findall(r"(?m)^\$ (.*)", readme)[:5]
+def test_commands_of_the_mail_guide_send_a_corrected_reply(site: Site, tmp_path: Path) -> None:
+    guide = (ROOT / "docs/guides/mail.md").read_text(encoding="utf-8")
+    copy, add, approve, correct = re.findall(r"(?m)^\$ (.*)", guide)[:4]
     with serve_model(respond) as model, MailServers(tmp_path, tls=False) as servers:
         user = site.add_machine("newcomer", model.url, "claude")
-        set_up(user, setup)
+        set_up(user, "peer setup")
         user.run(f"cd ~/../source && {copy}")
         set_mail_servers(user.home / "inbox", servers.imap_url, servers.smtp_url)
         screen = user.type(add, {"Paste MAIL_PASSWORD.*:$": servers.password} | ANSWERS)

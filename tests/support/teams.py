@@ -17,7 +17,7 @@ from tests.support.servers.raw_http import Request, build_response, serve_http
 TEAMS = Path(__file__).parents[2] / "sample_network" / "teams"
 STRIPE_KEY = "made-up-7Qm2Vx9Lk4"
 MAIL_PASSWORD = "made-up-4Hn8Wc3Rt6"
-FIRST_MAIL = "Please confirm that this has reached you."  # The README's.
+FIRST_MAIL = "Please confirm that this has reached you."  # From docs/guides/mail.md.
 StripeLists = dict[str, list[dict[str, Any]]]
 
 
@@ -27,7 +27,7 @@ def copy_team(name: str, parent: Path) -> Path:
 
 
 def set_mail_servers(inbox: Path, imap_url: str, smtp_url: str) -> None:
-    """Make the README's edit in a copy of the team `inbox`, for bookings@example.org."""
+    """Make the mail guide's edit in a copy of the team `inbox`, for bookings@example.org."""
     path = inbox / "assistant/agent.toml"
     text = path.read_text().replace("you@", "bookings@")
     text = text.replace("imaps://imap.example.org", imap_url)

@@ -86,7 +86,7 @@ def _describe_senders(config: AgentConfig) -> Iterator[str]:
         if listed:
             yield f"let {listed} write to it, and so use its rights"
         which = "another" if listed else "a"
-        yield f"hold back what {which} sandboxed agent writes, until you accept that agent"
+        yield f"ask you before {which} sandboxed agent may send it messages"
         if has_rules:
             yield f"let it hear accepted agents and those without a sandbox{consequence}"
     elif hears_only_listed(config.accept_from, guarded_rights):
