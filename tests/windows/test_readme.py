@@ -76,6 +76,10 @@ class CommandPrompt:
         match shlex.split(command):
             case ["mkdir", name]:
                 (self.directory / name).mkdir()
+            case ["link_samples"]:
+                pass  # `cp` reads the checkout.
+            case ["create_network"]:
+                self.run_command("peer setup --yes")
             case ["cd", path]:
                 self.directory = (self.directory / path).resolve()
             case ["on_first_machine"]:
@@ -131,24 +135,39 @@ def test_demo_refunds_once_and_deletes_its_files(prompt: CommandPrompt) -> None:
     assert (summary["refunds"], summary["folder"]) == ([240], None)
 
 
-@pytest.mark.extensions("coding")
-def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
-    markdown = (root / "README.md").read_text(encoding="utf-8")
+def follow_page(prompt: CommandPrompt, page: Path) -> dict[str, str]:
+    """Run a page's commands, check their output, and return the actual value of each shown ID."""
+    markdown = page.read_text(encoding="utf-8")
     hidden_commands = HIDDEN_COMMAND.findall(markdown)
     id_map: dict[str, str] = {}
     for step in parse_steps(markdown):
         if step.text in hidden_commands or step.text.startswith("cp "):  # cmd.exe has no cp.
             for command in step.text.split("; "):
-                run = prompt.run_command if command.startswith("peer ") else prompt.run_fixture
-                run(command)
+                prompt.run_fixture(command)
             continue
-        command = step.text.replace("peer setup", "peer setup --yes")  # The reader confirms.
-        command = command.partition(" #")[0]  # cmd.exe has no such comments.
-        if command.startswith("peer agent add"):
-            command += " --yes --no-sandbox"  # Windows has none.
+        command = step.text
+        if command.startswith("ls "):
+            command = f'dir /b /on "{prompt.home / command.removeprefix("ls ~/")}"'
+        elif command.startswith("peer agent add") and "--yes" not in command:
+            command += " --yes --no-sandbox"  # The reader confirms, and Windows has none.
         output = prompt.run_command(replace_ids(command, id_map))
         expected = "\n".join(step.expected_lines)
         assert not expected or output_matches(expected, output, id_map), f"> {step.text}\n{output}"
+    return id_map
+
+
+def test_mail_guide_works_in_cmd(prompt: CommandPrompt, root: Path) -> None:
+    follow_page(prompt, root / "docs/guides/mail.md")
+    assert len(prompt.mailbox.sent) == 1
+
+
+@pytest.mark.extensions("coding")
+def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, root: Path) -> None:
+    code = max(follow_page(prompt, root / "README.md").values(), key=len)
+    prompt.run_fixture("prepare_inbox")  # Its `claude` also does the tasks.
+    prompt.run_command("peer setup --yes")
+    prompt.run_fixture("on_second_machine")
+    prompt.run_command(f"peer setup --yes ~/drive/net --code soma_code_server.{code}")
 
     # The README leaves the night and the morning to the guide.
     for command in (
