@@ -352,7 +352,7 @@ class IncomingMail(_Table):
 
     model_config = ConfigDict(title="`[[mails]]`")
 
-    to: str = Field(description="An agent or a group.", examples=["host"])
+    to: str = Field(description="An agent or a group.", examples=["clerk"])
     text: str = Field(description="The plain text.", examples=["May we bring a dog?"])
     sender: str = Field(
         default="", description="The address in `From`.", examples=["guest@example.org"]

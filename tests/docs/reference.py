@@ -15,6 +15,7 @@ import click
 
 from peer.home.config.settings import resolve_settings
 from peer.interfaces.cli import cli, list_all_sections
+from peer.service.scheduling.install import DEFAULT_INTERVAL
 from tests.docs import limits
 from tests.docs.file_reference import render_file_pages
 from tests.docs.pages import ROOT
@@ -212,5 +213,6 @@ def _format_options(options: list[OptionRow]) -> str:
 def _render_setting_rows() -> Iterator[str]:
     """Yield one table row for each setting."""
     for setting in resolve_settings(None, {}):
-        default = "" if setting.default == "" else f"`{setting.default}`"
+        value = DEFAULT_INTERVAL if setting.name == "schedule.cron" else setting.default
+        default = "" if value == "" else f"`{value}`"
         yield f"| `{setting.name}` | {default} | {setting.description} |\n"

@@ -76,12 +76,8 @@ class CommandPrompt:
         match shlex.split(command):
             case ["mkdir", name]:
                 (self.directory / name).mkdir()
-            case ["link_samples"]:
-                pass  # `cp` reads the checkout.
             case ["create_network"]:
                 self.run_command("peer setup --yes")
-            case ["cd", path]:
-                self.directory = (self.directory / path).resolve()
             case ["on_first_machine"]:
                 self.environment.pop("PEER_HOME", None)
             case ["on_second_machine"]:
@@ -142,7 +138,7 @@ def follow_page(prompt: CommandPrompt, page: Path) -> dict[str, str]:
     id_map: dict[str, str] = {}
     for step in parse_steps(markdown):
         if step.text in hidden_commands or step.text.startswith("cp "):  # cmd.exe has no cp.
-            for command in step.text.split("; "):
+            for command in step.text.removeprefix("link_samples; ").split("; "):
                 prompt.run_fixture(command)
             continue
         command = step.text
@@ -170,14 +166,9 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
     prompt.run_command(f"peer setup --yes ~/drive/net --code soma_code_server.{code}")
 
     # The README leaves the night and the morning to the guide.
-    for command in (
-        "on_first_machine",
-        "mkdir code",
-        "cd code",
-        "create_shop_repository",
-        "cd shop",
-    ):
-        prompt.run_fixture(command)
+    prompt.run_fixture("on_first_machine")
+    prompt.run_fixture("create_shop_repository")
+    prompt.directory /= "shop"
     guide = parse_steps((root / "docs/guides/tasks.md").read_text(encoding="utf-8"))
     [plan] = (step.text for step in guide if step.file_name == "plan.toml")
     (prompt.directory / "plan.toml").write_text(plan, encoding="utf-8")

@@ -94,7 +94,7 @@ _TEAM_HINT = """\
 To ask others, ask them all, then end this turn. You continue once, with all their answers. \
 Do not thank or acknowledge."""
 _SHARING_HINT = """\
-Other agents cannot see your notes or mail. If you learn a fact that could change their work, \
+Other agents cannot see your notes or inbox. If you learn a fact that could change their work, \
 publish it with `{share}` before you end. A customer's details are not such a fact."""
 _RATING_HINT = """\
 If this turn has confirmed or refuted another's insight, rate it with `{rate}`."""

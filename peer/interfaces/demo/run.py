@@ -30,7 +30,7 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
         print_line: Receives each line of output.
 
     Returns:
-        The `answers` by agent, the peers that were `dead`, the `lesson` that crossed the link, the
+        The `answers` by agent, the peers that were `dead`, the `insight` that crossed the link, the
         `scores` by author, the peers that were `halted`, and the euros of all `refunds`. With a
         path, the `folder` and the command for its `dashboard` are not None.
 
@@ -48,7 +48,7 @@ def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:
         results: dict[str, object] = {
             "answers": demo.show_answers(),
             "dead": demo.show_dead_machine(),
-            "lesson": demo.show_link(),
+            "insight": demo.show_link(),
             "scores": demo.show_reputation(),
             "halted": demo.show_halt(),
             "refunds": demo.show_payment(),

@@ -127,10 +127,10 @@ class Demo:
         _tick_until(have_arrived, "the linked cluster's insights", self.partner, self.laptop)
         search = ("knowledge", "search", "kettle", "--kind", "insight")
         output = self._type(self.laptop, *search, excerpt=r".*@plant .*|.*\| A kettle .*")
-        lesson = re.search(r"(supplier@plant) .*\n *\| (.*)", output)
-        if lesson is None:
+        insight = re.search(r"(supplier@plant) .*\n *\| (.*)", output)
+        if insight is None:
             raise SomaError(f"the demo expected the supplier's insight, but got {output!r}")
-        return f"{lesson[2]} (from {lesson[1]})"
+        return f"{insight[2]} (from {insight[1]})"
 
     def show_reputation(self) -> dict[str, float]:
         """Let an agent rate the linked cluster's insights, and return the scores of the authors."""

@@ -145,7 +145,7 @@ def list_purge_warnings(home: str) -> Iterator[str]:
     errors: list[HomeError] = []
     for folder, steward in paths.list_identities(home, "stewards", errors=errors):
         if not keys.has_backup(folder, steward.key):
-            text = f"this is the only copy of the key with which {steward.name} admits members"
+            text = f"there is no backup of the key with which {steward.name} admits members"
             is_shared = inspect_reach(home, steward)[1]
             yield f"{text}; save it with `peer steward backup DIR`" if is_shared else text
     is_damaged = False

@@ -57,7 +57,7 @@ def test_demo_shows_each_scene_and_leaves_the_users_home_alone(tmp_path: Path) -
     assert read_all_files(user) == files_before
     assert [*summary["answers"]] == ["books", "prices", "shipping", "stock"]
     assert summary["dead"] == ["server", "shipping", "stock"]
-    assert summary["lesson"] == "A kettle costs 30 euros. (from supplier@plant)"
+    assert summary["insight"] == "A kettle costs 30 euros. (from supplier@plant)"
     assert summary["scores"]["liar@plant"] < 0.5 < summary["scores"]["supplier@plant"]
     assert summary["halted"] == ["books", "lead", "prices", "shipping", "stock"]
     assert summary["refunds"] == [240]
