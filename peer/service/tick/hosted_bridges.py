@@ -60,7 +60,8 @@ def tick_bridges(host: LocalPeer, report: TickReport) -> None:
                 health = bridge_report.peers  # The bridge's home is about to be closed.
                 bridge_report.health = partial(list, health)
                 report.linked |= {folder: bridge_report, **bridge_report.linked}
-                report.problems += bridge_report.problems
+                known = set(report.problems)  # A halt of the cluster covers both peers.
+                report.problems += [text for text in bridge_report.problems if text not in known]
         except ShareError:
             raise
         except SomaError as error:

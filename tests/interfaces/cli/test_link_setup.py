@@ -281,3 +281,11 @@ def test_added_insight_names_the_linked_clusters_that_may_get_it(
     lab("tick")
     assert "plant" in lab("knowledge", "add", "valves stick").stderr
     assert "plant" not in lab("knowledge", "add", "tea is hot", "--topic", "local").stderr
+
+
+def test_tick_reports_a_halt_once_although_it_also_covers_the_bridge(
+    lab: Machine, plant: Machine
+) -> None:
+    link_clusters(lab, plant)
+    lab("halt", "--reason", "smoke")
+    assert lab("tick").stdout.count("! halted: the whole network (smoke)") == 1
