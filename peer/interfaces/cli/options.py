@@ -42,6 +42,8 @@ _COMMANDS_THAT_SKIP_JOINS = (
     *("join", "setup", "tick", "run", "uninstall", "config", "halt", "help", "demo"),
     *("mcp", "member revoke", "simulate", "steward reset"),
 )
+# These promise to leave the user's home unchanged, which includes its recorded environment.
+_REHEARSAL_COMMANDS = ("demo", "simulate")
 # These need no identity in a framework's shell. A hook must still check for a halt there.
 _FRAMEWORK_SHELL_COMMANDS = ("help", "hook", "tick")
 
@@ -170,7 +172,8 @@ def _run_command[R](function: Callable[..., R], /, **arguments: object) -> R:
         _select_named_agent()
         _check_agent_access(os.environ.get("PEER_AGENT", ""), os.environ.get("PEER_TASK", ""))
         invocation = _build_invocation()
-        if not arguments.get("is_background"):  # A scheduler's `sh` may look like a user's shell.
+        # A scheduler's `sh` may look like a user's shell.
+        if not (arguments.get("is_background") or _is_rehearsal()):
             invocation.refresh_environment()
         notes = invocation.advance_joins() if _should_advance_joins() else []
         result = function(invocation, **arguments)
@@ -183,6 +186,10 @@ def _run_command[R](function: Callable[..., R], /, **arguments: object) -> R:
     for note in notes:
         print_note(note)
     return result
+
+
+def _is_rehearsal() -> bool:
+    return click.get_current_context().command_path.partition(" ")[2] in _REHEARSAL_COMMANDS
 
 
 def _should_advance_joins() -> bool:

@@ -96,6 +96,7 @@ def _select_peer(invocation: Invocation, budget: float | None) -> AbstractContex
     """Let `--home`, `--network` and `--as` choose the peer whose engine settings apply."""
     if budget is None:
         return nullcontext()
+    invocation.refresh_environment()  # The engines get the home's record of proxies.
     name, network = invocation.name, invocation.network
     return override_environment(
         {"PEER_HOME": invocation.home, "PEER_NAME": name, "PEER_NETWORK": network}
