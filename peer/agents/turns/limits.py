@@ -17,7 +17,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.usage import UsageStore
-from peer.home.text import format_usd, one_line
+from peer.home.text import format_count, format_usd, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.outlets import announce_private_data
 from peer.trust.policy import load_rights
@@ -243,8 +243,9 @@ def find_obstacle(peer: LocalPeer) -> str:
             spent = f"it has reached its daily limit (without a price, {UNPRICED_RULE})"
         return f"{spent}; wait, or raise that with `peer agent add {peer.name} --budget DOLLARS`"
     if not count_remaining_turns(peer):
+        turns = format_count(config.max_turns, "turn")
         return (
-            f"it has taken {config.max_turns} turns within 24 hours; wait, or raise that with "
+            f"it has taken {turns} within 24 hours; wait, or raise that with "
             f"`peer agent add {peer.name} --max-turns N`"
         )
     return ""

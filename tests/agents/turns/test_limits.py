@@ -235,3 +235,11 @@ def test_delay_of_an_outage_doubles_up_to_15_minutes_and_a_success_resets_it(mak
     team.run()
     team.api().send("research", "And now?")
     check_delay(15)
+
+
+def test_limit_of_one_turn_is_named_in_the_singular(make_team) -> None:
+    team = make_team(research=lambda turn: "14 euros")
+    team.configure("research", max_turns=1)
+    team.api().send("research", "Price?", kind="question")
+    team.run(2)
+    assert "it has taken 1 turn within" in build_agent_status(team["research"]).reason
