@@ -159,6 +159,18 @@ def test_exit_code_75_pauses_the_agent_and_sets_nothing_aside(laptop: Account) -
     assert ("quota" in agent["reason"], agent["failed_requests"]) == (True, 0)
 
 
+def test_wait_for_an_answer_names_the_approval_that_delays_it(laptop: Account) -> None:
+    directory = add_agent(laptop, "clerk", "--run", "peer call shop POST /refunds; echo NO_REPLY")
+    with (directory / "agent.toml").open("a") as definition:
+        definition.write('[connections.shop]\nurl = "http://127.0.0.1:9"\n')
+    laptop("agent", "add", "clerk", "--yes")
+    laptop("send", "clerk", "Refund it.", "--kind", "question")
+    laptop("tick", "--all")
+    [approval] = wait_until(lambda: laptop("approve", "--json").json)
+    result = laptop.run(["send", "clerk", "Is it done?", "--wait", "answer", "--timeout", "0.5"])
+    assert result.stderr.count(f"{approval['summary']}, which may delay the answer") == 1
+
+
 def test_guest_starts_no_turn_and_its_text_reaches_none(laptop: Account, tmp_path: Path) -> None:
     """CAUSE-1."""
     directory = add_agent(

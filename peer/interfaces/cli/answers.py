@@ -16,6 +16,8 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message
 from peer.interfaces.operation import Result
 from peer.interfaces.reading import open_mailbox
+from peer.trust.approvals.decisions import list_pending
+from peer.trust.approvals.store import Approval
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol.errors import SomaError
 
@@ -39,6 +41,12 @@ def wait_for_recipients(
     if not invocation.json:
         verb = "answered" if stage == "answer" else stage
         output.print_note(f"{verb} by {', '.join(result.value.to)}")
+
+
+def _describe_approvals(approvals: list[Approval]) -> str:
+    if len(approvals) > 1:
+        return f"{len(approvals)} approvals wait for you, and may delay the answer: `peer approve`"
+    return f"{approvals[0].summary}, which may delay the answer; read it with `peer approve`"
 
 
 def _print_answers(
@@ -72,6 +80,11 @@ def _print_answers(
             if agent.reason and agent.name not in reported:
                 reported.add(agent.name)
                 output.print_warning(f"{agent.name} cannot answer for now: {agent.reason}")
+        # A teammate's call or message may be what waits, so every open approval counts.
+        pending = [] if peer.local.caller.is_agent else list_pending(peer.local)
+        if new := [approval for approval in pending if approval.id not in shown_ids]:
+            shown_ids.update(approval.id for approval in new)
+            output.print_warning(_describe_approvals(new))
 
     try:
         peer.wait(sent.ids, "answer", timeout_s, report_progress)

@@ -42,6 +42,7 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.secret_screening import screen_body
 from peer.trust.governance.squads import list_squads_of
+from peer.trust.policy import build_classifier
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
 from soma_protocol.messages import MAX_AUTO_DEPTH, Answer, Body, Insight, Note, Research
@@ -227,6 +228,10 @@ class _FollowUp:
                 home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
 
     def _store_new_match(self, question: QuestionHistory) -> None:
+        if question.node.is_direct and build_classifier(self._peer).is_agent(
+            question.node.audience
+        ):
+            return  # That agent's briefing has the matches.
         cited_ids = question.list_cited_ids()
         insight = self._find_new_insight(question, ()) if len(cited_ids) < MAX_QUOTATIONS else None
         if insight is not None and insight.item.id not in cited_ids:

@@ -12,7 +12,7 @@ from peer.interfaces.views.questions import list_direct_questions
 from peer.knowledge.insights.search import rank_insights
 from soma_protocol.messages import Answer, Insight, Question
 from tests.support.agents.office import Office
-from tests.support.turns import Team
+from tests.support.turns import OWNER, Team
 
 WHOLESALE = "The refund limit for wholesale customers is 500 euros."
 QUESTION = "What is the refund limit for retail customers?"
@@ -45,6 +45,22 @@ def test_question_to_all_waits_for_the_teammate_despite_a_match(
     team.api().share("The refund limit for retail customers is under review.")
     team.run(3)
     assert len(team.briefings["front"]) == 2
+
+
+def test_person_who_asks_an_agent_gets_no_match(make_team: Callable[..., Team]) -> None:
+    """ASKED-130."""
+
+    def share(turn: Turn) -> str:
+        turn.share(WHOLESALE)
+        return "NO_REPLY"
+
+    team = make_team(front=lambda turn: "NO_REPLY", clerk=share)
+    team.configure("front", max_turns=0)
+    team.api().send("front", "What is the refund limit for wholesale customers?", kind="question")
+    team.api().send("clerk", "Share the limit.")
+    team.run(3)
+    assert team[OWNER].home.nodes.list_by_author(team["clerk"].address, ("insight",), 1)
+    assert [text for _, text in team.read_inbox() if WHOLESALE in text] == []
 
 
 def test_match_of_a_persons_machine_leaves_a_direct_question_open(office: Office) -> None:
