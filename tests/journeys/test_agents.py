@@ -163,7 +163,7 @@ def test_wait_for_an_answer_names_the_approval_that_delays_it(laptop: Account) -
     directory = add_agent(laptop, "clerk", "--run", "peer call shop POST /refunds; echo NO_REPLY")
     with (directory / "agent.toml").open("a") as definition:
         definition.write('[connections.shop]\nurl = "http://127.0.0.1:9"\n')
-    laptop("agent", "add", "clerk", "--yes")
+    assert "--max-turns" in laptop("agent", "add", "clerk", "--budget", "1", "--yes").stderr
     laptop("send", "clerk", "Refund it.", "--kind", "question")
     laptop("tick", "--all")
     [approval] = wait_until(lambda: laptop("approve", "--json").json)

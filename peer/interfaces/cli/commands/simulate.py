@@ -65,7 +65,7 @@ def command(
     With --budget, a team's models take their own turns, with your engine settings and logins, so
     runs differ. All seeds share the budget, and stopping at it exits with 1.
 
-    Your home and network are not changed, but the functions run without a sandbox.
+    Your agents and network are not changed, but the functions run without a sandbox.
     """  # noqa: D301 - Click needs the backspace character.
     from peer.interfaces.api.simulate import simulate_seeds  # Its models need pydantic.
 

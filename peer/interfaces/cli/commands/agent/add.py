@@ -173,6 +173,8 @@ def add_command(
         tables = {server.name: server.table for server in imported.chosen}
         plan = plan_agent(host, name, directory, options | {"connections": tables})
     plan = _confirm_unconfined_answers(plan, is_confirmed=answer_unconfined, yes=yes)
+    if "budget" in options and not plan.config.engines:
+        output.print_warning("--budget cannot see what a script spends; limit it with --max-turns")
     if plan.has_changes:
         changes = describe_plan(host, plan)
         risks = [*imported.list_risks(), *list_plan_risks(plan)]
