@@ -170,7 +170,7 @@ def _find_lender(
 
 def _get_flag(row: OptionRow) -> str:
     """Return an option's long name, such as `--yes` for the row of `-y, --yes`."""
-    return re.findall(r"--?[\w-]+", row[0].rpartition(", ")[2])[0]
+    return str(re.findall(r"--?[\w-]+", row[0].rpartition(", ")[2])[0])
 
 
 def _format_usage(context: click.Context) -> str:

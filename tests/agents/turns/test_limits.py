@@ -242,4 +242,4 @@ def test_limit_of_one_turn_is_named_in_the_singular(make_team) -> None:
     team.configure("research", max_turns=1)
     team.api().send("research", "Price?", kind="question")
     team.run(2)
-    assert "it has taken 1 turn within" in build_agent_status(team["research"]).reason
+    assert "it has taken 1 turn within" in str(build_agent_status(team["research"]).reason)
