@@ -5,7 +5,9 @@ site_dir: build/site
 use_directory_urls: false
 strict: true
 hooks: [tests/docs/site_hooks.py]
-not_in_nav: /sample_network/
+not_in_nav: |
+  /sample_network/
+  /tests/
 
 validation:
   omitted_files: warn
