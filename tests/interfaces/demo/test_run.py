@@ -9,7 +9,6 @@ import shlex
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -20,7 +19,7 @@ from peer.platform.processes import find_processes_by_variable
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.inspection import read_all_files
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
+from tests.support.polling import pause, wait_until
 from tests.support.processes import ChildProcess
 
 
@@ -103,7 +102,7 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process_and_no_file(
         wait_until(lambda: any(server.glob("home/peers/*/turns/1")))
         for _ in range(3):  # The further ones must not interrupt the clean-up.
             demo.send_signal(signal_number)
-            time.sleep(0.02)
+            pause(0.02, "signals that arrive together count as one")
         assert "peer halt" not in demo.communicate()[0]
         assert demo.returncode != 0
         assert list_processes(server.parent) == []

@@ -21,6 +21,7 @@ from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions
 from peer.coding.tasks.worker.loop import run_slot
 from peer.coding.tasks.worker.methods import make_task_runner
 from peer.engines.sandbox import launch, probe
+from peer.engines.sandbox.kernel_settings import protect_kernel_settings
 from peer.engines.sandbox.policy import open_sandbox
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
@@ -287,6 +288,10 @@ def test_git_process_that_commits_task_work_cannot_read_files_outside_the_clone(
     for name, value in account.env.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(launch, "HAS_BUBBLEWRAP", has_bubblewrap)
+    # macOS has no /proc/sys, so only this imitation must protect it from root by itself.
+    wrapper = str(user_home(account).parent / "wrapper")
+    for name, value in protect_kernel_settings(wrapper, os.environ["PATH"]).items():
+        monkeypatch.setenv(name, value)
     peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
     task = submit.add_task(peer, "Raise the price.", options=TaskOptions(repo=str(repository)))
     run_slot(peer, 0, make_task_runner(0))
