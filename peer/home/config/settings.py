@@ -46,7 +46,7 @@ class ScheduleSettings:
     # The default is long, because a heartbeat must not promise ticks that no job runs.
     cron: str = define_setting(
         "6h",
-        "when to tick: an interval or a cron expression; `peer init` and `peer setup` write 5m, "
+        "when to tick: an interval or a cron expression; setting up a machine writes 5m, "
         "and a peer without a scheduled job has 6h",
         check_schedule,
     )

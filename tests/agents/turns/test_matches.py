@@ -11,6 +11,7 @@ from peer.agents.turns.outcomes import ANSWER_TIMEOUT_MS, SILENCE
 from peer.interfaces.views.questions import list_direct_questions
 from peer.knowledge.insights.search import rank_insights
 from soma_protocol.messages import Answer, Insight, Question
+from tests.support import homes
 from tests.support.agents.office import Office
 from tests.support.turns import OWNER, Team
 
@@ -59,7 +60,7 @@ def test_person_who_asks_an_agent_gets_no_match(make_team: Callable[..., Team]) 
     team.api().send("front", "What is the refund limit for wholesale customers?", kind="question")
     team.api().send("clerk", "Share the limit.")
     team.run(3)
-    assert team[OWNER].home.nodes.list_by_author(team["clerk"].address, ("insight",), 1)
+    assert homes.list_nodes(team[OWNER], Insight.kind)
     assert [text for _, text in team.read_inbox() if WHOLESALE in text] == []
 
 
