@@ -55,8 +55,8 @@ def send(
 ) -> Result[Sent]:
     """Send TEXT to the comma-separated peers or squads TO, or to `all`.
 
-    A squad's question goes to one live member, and any other message to each. `core@plant.eu` is a
-    peer in a linked cluster, and `core/shop` a session. You are notified if a message is not
+    A squad's question goes to one live member, and any other message to each. `core@plant.eu` is
+    in a linked cluster, and `core/shop` is a session. You are notified if a message is not
     received within a week, or before it expires.
 
     Note: The message is delivered at once if the shared folder is reachable, and otherwise by a
