@@ -1,8 +1,8 @@
 """Run a module with the clock set back: `python -m peer.interfaces.demo.past MS MODULE ...`.
 
 A peer counts as dead after more than two of its ticks, which are at least a minute apart. The demo
-therefore begins in the past, and skips ahead to the present. No setting does this, because whoever
-can move a peer's clock can also renew its budgets and rate limits.
+therefore begins in the past, and skips ahead to the present. No setting does this, because moving
+a peer's clock also renews its budgets and rate limits.
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ def test_question_to_all_waits_for_the_teammate_despite_a_match(
     assert len(team.briefings["front"]) == 2
 
 
-def test_person_who_asks_an_agent_gets_no_match(make_team: Callable[..., Team]) -> None:
+def test_direct_question_to_an_agent_gets_no_match(make_team: Callable[..., Team]) -> None:
     """ASKED-130."""
 
     def share(turn: Turn) -> str:

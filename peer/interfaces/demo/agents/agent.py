@@ -35,7 +35,7 @@ def publish(turn: Turn) -> str:
 
 
 def check_prices(turn: Turn) -> str:
-    """When told to, rate each insight on a price by whether the agent's own facts have it."""
+    """Rate each insight about a price against the agent's own facts, if a message asks."""
     if turn.messages[0].kind == "question":
         return read_facts()[0]
     for hit in turn.search("costs euros"):
