@@ -4,6 +4,7 @@
     peers       Open an agent, or its host.
     processes   Start its detached processes.
     turns       The causes of turns, their states, and the limits.
+    lead        The agent that gets the goals, and its host's notes about the team.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
     assignments The choice of one agent for a request to a squad, an offer or a goal.
     routines    Standing work: schedules, conditions, watched folders and reminders.

@@ -116,6 +116,7 @@ class DefinitionReader:
         config = AgentConfig(
             directory="",
             role=group.role,
+            lead=group.lead,
             function=_RUNNER,
             every=group.every,
             routines=tuple(routines),

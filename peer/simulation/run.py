@@ -22,6 +22,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, cast
 
+from peer.agents.assignments.goals import renew_goals
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.routines.store import RoutineStore
@@ -65,6 +66,7 @@ from peer.simulation.scenario import (
 from peer.simulation.scenario_file import locate_errors, open_scenario
 from peer.simulation.stand_ins import SimulatedServices
 from peer.simulation.work import WorkRecorder
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits, records
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
@@ -208,6 +210,7 @@ class _Simulation:
                 self._engines.add_agent(f"{group.name}@{group.cluster}", definition.config)
             configs |= {f"{name}@{group.cluster}": definition.config for name in group.list_names()}
             self._schedule(parse_time_ms(group.joins), partial(self._join, group, definition))
+        self._schedule(0, self._set_goals)
         reader.check_stand_ins()
         self._omissions += reader.omissions
         for fault in scenario.faults:
@@ -329,6 +332,16 @@ class _Simulation:
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
         cluster.share.gone = bool(self._outages[cluster.name])
+
+    def _set_goals(self) -> None:
+        """Let the goals count as new once the first agents have joined."""
+        for cluster in self._clusters.values():
+            owner = cluster.nodes[OWNER]
+            self._homes.load(owner)
+            if get_authorization(owner.peer).policy.goals:
+                with owner.peer.home.transaction():
+                    renew_goals(owner.peer)
+                self._wake(owner, 0)
 
     def _send(self, message: OwnerMessage) -> None:
         body = build_message_body(message.kind, message.text)

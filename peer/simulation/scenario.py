@@ -221,6 +221,7 @@ class AgentGroup(_Table):
         description="Their cluster, or `*.REGION` for every leaf below it.",
     )
     role: _Line = Field(default="", description="Their purpose.")
+    lead: bool = Field(default=False, description="Whether it gets the goals.")
     every: Annotated[str, _checked(parse_optional_schedule)] | None = Field(
         default=None,
         description="The default routine's interval, cron expression in UTC, or `never`. If "

@@ -290,6 +290,7 @@ class AgentStatus:
         private_data: Each of its connections and folders as an ID, a space and a phrase. The ID
             changes with the address, which the phrase leaves out.
         people: The people who may ask it.
+        lead: Whether its user has named it to plan their goals.
     """
 
     role: Line = ""
@@ -311,6 +312,7 @@ class AgentStatus:
     is_unconfined: bool = False
     private_data: Annotated[tuple[Line, ...], AtMost(limits.private_data_max)] | None = None
     people: Annotated[tuple[PeerName, ...], AtMost(limits.named_people_max)] | None = None
+    lead: bool = False
 
 
 UsageCount = Annotated[int, Between(0, limits.usage_max)]

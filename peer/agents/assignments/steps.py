@@ -50,13 +50,12 @@ from peer.home.storage.governance.outgoing import UnpagedItem
 from peer.home.text import Row
 from peer.knowledge.questions.routing import rank_members
 from peer.trust.approvals.signed import reevaluate_queued_item
-from peer.trust.governance.authorization import get_authorization, get_policy_for
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.members import find_epoch, has_left
 from soma_protocol import DAY_MS
 from soma_protocol.messages import ControlResult, Note, Question, Signal, SignalStep
-from soma_protocol.page import ALL
 
 KEPT_DAYS = 90
 SILENT_PROBLEM = "silent_assignee"
@@ -166,8 +165,8 @@ def _choose_member(peer: LocalPeer, assignment: Assignment) -> Assignment:
     if members := _rank_live_members(peer, assignment):
         return assign(peer, assignment, members[0])._replace(is_movable=_is_agent(peer, members[0]))
     other = "other " if assignment.tried else ""
-    group = "agent" if assignment.target == ALL else f"member of {assignment.target}"
-    return assignment._replace(reason=f"no {other}{group} is live, trusted and not paused")
+    reason = f"no {other}member of {assignment.target} is live, trusted and not paused"
+    return assignment._replace(reason=reason)
 
 
 def _await_claim(peer: LocalPeer, assignment: Assignment) -> Assignment:
@@ -191,13 +190,7 @@ def _rank_live_members(peer: LocalPeer, assignment: Assignment) -> list[str]:
     """Return the full addresses of the members that could get a question now, the best first."""
     members = list_addressees(peer, assignment.target)
     agents = [address for address in members if _is_agent(peer, address)]
-    if assignment.target == ALL:
-        members = [
-            address
-            for address in agents
-            if any(goal.id == assignment.goal for goal in get_policy_for(peer, address).goals)
-        ]
-    elif agents:  # The machines in a squad of agents are there for trust, and may have no reader.
+    if agents:  # The machines in a squad of agents are there for trust, and may have no reader.
         members = agents
     message = find_message(peer, assignment.id)
     if message is None:

@@ -245,6 +245,7 @@ class AgentConfig:
     Attributes:
         directory: The absolute path, without links, in which turns run.
         role: One line that tells the agent and its teammates what it is for.
+        lead: Whether it gets its owner's goals, and the notes about the team's trouble.
         engines: Each `ENGINE` or `ENGINE:MODEL`. The later ones are fallbacks.
         command: A shell command.
         function: A Python function as `FILE:NAME`. A relative path starts at `directory`.
@@ -278,6 +279,7 @@ class AgentConfig:
 
     directory: str
     role: str = ""
+    lead: bool = False
     engines: tuple[str, ...] = ()
     command: str = ""
     function: str = ""

@@ -60,6 +60,10 @@ def describe_grants(
         shown = ", ".join(["its role", "instructions", "exported insights", *config.answer_files])
         yield f"show such a turn only this, all of which the asker may obtain: {shown}"
     yield "wake it for messages from you and your team"
+    if config.lead:
+        yield "make it the lead: give it your goals, and wake it when agents or requests fail"
+    elif previous and previous.lead:
+        yield "end its part as the lead"
     if config.people:
         yield f"let {', '.join(config.people)} ask it, and let it write to them"
     yield from _describe_senders(config)

@@ -341,6 +341,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         is_unconfined=is_unconfined_agent(peer.home),
         private_data=announce_private_data(peer.home, load_rights(peer.home, Guard.PRIVATE_DATA)),
         people=config.people or None,
+        lead=config.lead,
     )
 
 

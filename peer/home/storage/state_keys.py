@@ -227,8 +227,8 @@ EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed durin
 
 # Owned by peer.agents.assignments.
 ASSIGNMENT_INPUTS = TextKey("assignment_inputs")  # Their hash, as of the last advance.
-KNOWN_GOALS = TextKey("known_goals")  # The ids of the goals that are not new, with spaces.
-GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the steward documents at that time.
+KNOWN_GOALS = TextKey("known_goals")  # The goals that are not new: `ID=DIGEST`, with spaces.
+GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the documents and leads at that time.
 WATCHER = KeyFamily(TextKey, "watcher")  # The last signal, by a request's id and an address.
 
 # Owned by peer.agents.replication. Families are by the other peer and the agent.

@@ -11,6 +11,7 @@ from peer.home.validation import validate_goal_id
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Line, Param, parse_path
+from peer.interfaces.views.lead import describe_goal_routing
 from peer.membership.stewards import charters
 from peer.membership.stewards.charter_toml import CharterDraft, parse_draft
 from peer.membership.stewards.halts import resolve_scope
@@ -46,10 +47,7 @@ def add_goal(
         lambda: charters.add_goal(signing, target, id, text)
     )
     outcome = "is now a goal" if changed else "is already a goal"
-    has_agents = any(
-        member.host and member.active for member in load_admitted_roster(signing).members
-    )
-    hint = "" if has_agents else "to have an agent work on goals: peer agent add NAME DIR"
+    hint = _describe_routing(signing, id) if changed else ""
     return _report(charter, _describe_goal(charter, id), outcome, changed=changed, hint=hint)
 
 
@@ -152,6 +150,13 @@ def _check_entry(noun: str, id: str, text: str) -> None:
     validate_goal_id(id, noun)
     if not text.strip():
         raise UsageError(f"the {noun}'s text is empty; describe the {noun}")
+
+
+def _describe_routing(signing: SigningSession, goal_id: str) -> str:
+    """Say which agent a new goal wakes, as far as this machine knows."""
+    if not any(member.host and member.active for member in load_admitted_roster(signing).members):
+        return "to have an agent work on goals: peer agent add NAME DIR --lead"
+    return describe_goal_routing(signing, goal_id)
 
 
 def _describe_goal(charter: Charter, id: str) -> Row:

@@ -14,6 +14,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from soma_protocol import HOUR_MS, limits
 
+_LEAD_FIELD = '"lead":true'  # In canonical JSON, which an idle tick need not parse.
 _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
 
 
@@ -88,12 +89,12 @@ def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:
 def update_assignments(peer: LocalPeer) -> None:
     """Give each new goal to an agent, and take every step that has become possible."""
     home, is_agent = peer.home, is_agent_home(peer.home)
-    if not is_agent and home.state.get(state_keys.GOAL_DOCUMENTS) != _hash_documents(peer):
+    if not is_agent and home.state.get(state_keys.GOAL_DOCUMENTS) != _hash_goal_inputs(peer):
         from peer.agents.assignments.goals import assign_new_goals
 
         with home.transaction():
             assign_new_goals(peer)
-            home.state.put(state_keys.GOAL_DOCUMENTS, _hash_documents(peer))
+            home.state.put(state_keys.GOAL_DOCUMENTS, _hash_goal_inputs(peer))
     is_watched = is_agent and home.state.list_suffixes(state_keys.WATCHER)
     if not (is_watched or statistics.has_unsettled_assignment(home.db)):
         return
@@ -107,6 +108,16 @@ def update_assignments(peer: LocalPeer) -> None:
 
 def _hash_documents(peer: LocalPeer) -> str:
     return _hash(sorted(peer.home.documents.get_digests()))
+
+
+def list_announced_leads(peer: LocalPeer) -> list[str]:
+    """Return the sorted names of all members whose heartbeats have `lead`."""
+    rows = peer.home.neighbours.all().items()
+    return sorted(name for name, row in rows if _LEAD_FIELD in row.agent)
+
+
+def _hash_goal_inputs(peer: LocalPeer) -> str:
+    return _hash(_hash_documents(peer), list_announced_leads(peer))
 
 
 def _hash_inputs(peer: LocalPeer) -> str:

@@ -336,13 +336,13 @@ def test_offer_from_before_a_restore_stays_unassigned_until_it_is_retried(
 
 
 def test_new_goal_wakes_one_agent_whose_requests_serve_it(make_squad: MakeSquad) -> None:
-    """ASSIGN-6."""
+    """ASSIGN-6, FORMAT-290."""
 
     def plan(turn: Turn) -> str:
         return "Planned." if turn.open_questions else turn.ask("crew", "Write the newsletter.")
 
     team = make_squad(lead=plan)
-    team.configure("lead", role="Finds subscribers")
+    team.configure("lead", lead=True)
     team.run()
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
     team.run(5)

@@ -191,6 +191,11 @@ class AgentFile(TomlModel):
         BeforeValidator(_remove_line_end),
         checked_by(_check_line),
     ] = Field("", description="Its purpose, in one line.", examples=["Handles orders"])
+    lead: bool = Field(
+        False,
+        description="Whether it is [the lead](../guides/teamwork.md#name-a-lead).",
+        examples=[True],
+    )
     engine: _Engines = Field(
         [],
         description="The [engine](../guides/engines.md) as `ENGINE` or `ENGINE:MODEL`, or a list "
@@ -211,7 +216,7 @@ class AgentFile(TomlModel):
     every: _Schedule | None = Field(
         None,
         description="The schedule of its default routine: an interval, a cron expression or "
-        '`"never"`. The default is every six hours, if it has a goal or a `HEARTBEAT.md`.',
+        '`"never"`. The default is every six hours, if it leads a goal or has a `HEARTBEAT.md`.',
         examples=["6h"],
     )
     budget: float = Field(

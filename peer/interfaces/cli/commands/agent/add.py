@@ -64,6 +64,7 @@ _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
 @click.argument("directory", metavar="[DIR]", required=False)
 @click.option("--team", metavar="DIR", help="Add each subdirectory that has an agent.toml")
 @click.option("--role", metavar="TEXT", help="One line that says what the agent is for")
+@click.option("--lead/--no-lead", default=None, help="Give it the goals  [default: no]")
 @click.option("--run", metavar="COMMAND", help="Take turns with this shell command")
 @click.option("--python", metavar="FILE:FUNCTION", help="Take turns with this function")
 @click.option(
