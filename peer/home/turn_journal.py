@@ -52,10 +52,12 @@ class TurnJournal[PeerT](Protocol):
         bodies: Sequence[Body],
         re: str | None,
         files: Sequence[Attachment],
+        after: Sequence[str] = (),
     ) -> SendAction | None:
         """Look up some items in the calling turn's journal. Return None if the caller is no turn.
 
         Each recipient is given as its address, and as the text that also names its session.
+        `after` has the ids of the requests that a question waits for.
 
         Raises:
             UsageError: The caller's turn has ended.

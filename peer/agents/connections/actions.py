@@ -247,8 +247,9 @@ class _ReportingJournal(MailJournal):
         bodies: Sequence[Body],
         re: str | None,
         files: Sequence[Attachment],
+        after: Sequence[str] = (),
     ) -> SendAction | None:
-        action = super().begin_send(peer, recipients, bodies, re, files)
+        action = super().begin_send(peer, recipients, bodies, re, files, after)
         turn = find_calling_turn(peer)
         if not (action and turn and len(recipients) == len(bodies) == 1):
             return action

@@ -14,6 +14,7 @@ from functools import partial
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
+from peer.agents.lead.repairs import find_repaired_request
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
@@ -54,6 +55,7 @@ class MailJournal(TurnJournal[LocalPeer]):
         bodies: Sequence[Body],
         re: str | None,
         files: Sequence[Attachment],
+        after: Sequence[str] = (),
     ) -> SendAction | None:
         """See `TurnJournal`."""
         if (turn := find_calling_turn(peer)) is None:
@@ -81,7 +83,10 @@ class MailJournal(TurnJournal[LocalPeer]):
         priority = None
         if request is not None and any(isinstance(body, Question) for body in bodies):
             is_public = ALL in addresses or any("@" in peer.short_name(to) for to in addresses)
-            bodies = bodies if is_public else [_name_parent(body, request) for body in bodies]
+            if not is_public:
+                goal = next(body.goal or "" for body in bodies if isinstance(body, Question))
+                request = find_repaired_request(peer, turn, goal, after) or request
+                bodies = [_name_parent(body, request) for body in bodies]
             priority = request.priority
         served = question if is_reply else None
         is_in_doubt = not is_reply and may_be_begun(peer, turn.journal_id)

@@ -61,12 +61,6 @@ def list_goal_agents(peer: LocalPeer, goal_id: str) -> list[str]:
     return [name for name in names if first in users[name]]
 
 
-def list_reviewed_goals(agent: LocalPeer) -> list[Goal]:
-    """Return the goals for which the local agent is responsible."""
-    goals = get_authorization(agent).policy.goals
-    return [goal for goal in goals if find_goal_agent(agent, goal.id) == agent.name]
-
-
 def _list_goals(peer: LocalPeer, name: str) -> Sequence[Goal]:
     return get_policy_for(peer, peer.full_address(name)).goals
 

@@ -201,21 +201,29 @@ def _find_last_slot_ms(schedule: Schedule, first_ms: int, now_ms: int) -> int:
 def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
     """Return the first slot from `slot_ms` on at which a routine runs, or 0 if there is none.
 
-    Only the default heartbeat without a checklist skips slots. It needs a goal, and each of its
-    turns that does nothing doubles its interval, until that has grown by `MAX_BACKOFF_MS`. A new
-    offer makes its next slot run in any case.
+    Only the default heartbeat without a checklist skips slots. It needs a goal to review, and each
+    of its turns that does nothing doubles its interval, until that has grown by `MAX_BACKOFF_MS`. A
+    new offer makes its next slot run in any case.
     """
     if not runs.is_idle_heartbeat(peer, routine):
         return slot_ms
     if _has_new_offer(peer):
         return slot_ms
-    if not get_authorization(peer).policy.goals:
+    if not _has_idle_goal(peer):
         return 0
     idle_times_ms = _list_idle_heartbeats(peer)
     if not idle_times_ms:
         return slot_ms
     backoff_ms = min(_DEFAULT_HEARTBEAT_MS * ((1 << len(idle_times_ms)) - 1), MAX_BACKOFF_MS)
     return max(slot_ms, _get_schedule(routine).next_ms(idle_times_ms[0] + backoff_ms))
+
+
+def _has_idle_goal(peer: LocalPeer) -> bool:
+    if not get_authorization(peer).policy.goals:
+        return False
+    from peer.agents.lead.review import list_idle_goals
+
+    return bool(list_idle_goals(peer))
 
 
 def _has_new_offer(peer: LocalPeer) -> bool:

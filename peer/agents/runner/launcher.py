@@ -141,8 +141,21 @@ def update_agent(peer: LocalPeer) -> None:
         announce_calls(peer)
 
 
+def _update_warning(peer: LocalPeer) -> None:
+    """Raise or resolve the warning that the agent is degraded."""
+    turn = peer.home[TurnStore].get_last_turn()
+    has_record = peer.home.state.has(state_keys.DEGRADATION_ALERT, state_keys.FAILOVER_AT)
+    has_failed = turn is not None and turn.outcome == "failed"
+    if (has_record or has_failed) and get_authorization(peer).may_act:
+        from peer.agents.turns.degradation import update_warning
+
+        with peer.home.transaction(durable=False):
+            update_warning(peer)
+
+
 def _follow_requests(peer: LocalPeer) -> None:
-    """Confirm the cancellations that are complete, and report long waits and refused calls."""
+    """Confirm complete cancellations, and report long waits, refused calls and failing turns."""
+    _update_warning(peer)
     if any(cause.kind == CANCELLING for cause in peer.home[TurnStore].list_causes("awaited")):
         from peer.agents.runner.control import settle_cancellations
 

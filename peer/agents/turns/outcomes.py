@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.agents.lead.repairs import find_parent_id, find_waiting_input, is_hosts_note, is_repairing
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.agents.turns.succession import mark_first_run
@@ -39,9 +40,11 @@ def await_outcome(peer: LocalPeer, kind: str, subject: str) -> None:
     """Let the running turn, if there is one, wait for an outcome."""
     if (turn := peer.home[TurnStore].get_running_turn()) and not turn.is_restricted:
         cause = Cause(kind, subject, "awaited", peer.clock.wall_ms(), depth=turn.depth)
-        peer.home[TurnStore].add_cause(
-            cause._replace(parent_turn=turn.id, journal_id=turn.journal_id)
-        )
+        cause = cause._replace(parent_turn=turn.id, journal_id=turn.journal_id)
+        may_be_repair = kind == SILENCE and is_hosts_note(peer, turn.request_id)
+        if may_be_repair and (served := find_waiting_input(peer, find_parent_id(peer, subject))):
+            cause = cause._replace(parent_turn=served.turn_id, journal_id=served.journal_id)
+        peer.home[TurnStore].add_cause(cause)
 
 
 def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool:
@@ -58,6 +61,8 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
         return False
     if asked.state == "dropped" or not store.list_inputs(asked.journal_id or 0):
         return True  # No turn may carry on with a request that was cancelled or replaced.
+    if asked.state != "awaited" and _is_recalled(peer, asked.subject) and not head.actions:
+        return True  # The request has gone on without it.
     if head.actions:
         mark_first_run(peer, asked.journal_id or 0)
     now_ms = peer.clock.wall_ms()
@@ -146,6 +151,8 @@ def _list_awaited_questions(peer: LocalPeer) -> list[tuple[Cause, StoredMessage 
 def _explain_silence(peer: LocalPeer, asked: Cause, question: StoredMessage | None) -> str:
     """Return why the agent should stop waiting for the answer to its question, or ""."""
     subject = f"question {asked.subject[:8]}"
+    if question is not None and is_given_up(peer, question.id, question.audience):
+        return f"Your {subject} was cancelled."
     if assignment := _find_assignment(peer, asked.subject):
         if assignment.state == "failed":
             return f"Your {subject} has failed: {assignment.reason}."
@@ -161,6 +168,17 @@ def _explain_silence(peer: LocalPeer, asked: Cause, question: StoredMessage | No
     if is_overdue(peer, asked) and not is_asking_agent(peer, question):
         return f"{name} has not answered your {subject} within a day. A later answer wakes you."
     return ""
+
+
+def is_given_up(peer: LocalPeer, question_id: str, address: str) -> bool:
+    """Return whether the peer has cancelled its question to an agent that cannot confirm that."""
+    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
+    is_silent = neighbour is not None and neighbour.state in ("suspect", "dead")
+    return is_silent and _is_recalled(peer, question_id)
+
+
+def _is_recalled(peer: LocalPeer, question_id: str) -> bool:
+    return any(order.action == "cancel" for order in peer.home[TurnStore].list_orders(question_id))
 
 
 def explain_absence(peer: LocalPeer, name: str) -> str:
@@ -206,7 +224,7 @@ def continue_requests(peer: LocalPeer) -> None:
     awaiting_ids = {cause.journal_id for cause in store.list_causes("awaited")}
     journal_ids = [cause.journal_id for cause in store.list_causes("waiting", "arrived")]
     for journal_id in filter(None, dict.fromkeys(journal_ids)):
-        if journal_id in awaiting_ids:
+        if journal_id in awaiting_ids or is_repairing(peer):  # That turn may add a step.
             continue
         outcomes = list_outcomes(peer, journal_id)
         inputs = store.list_inputs(journal_id)

@@ -75,7 +75,7 @@ def _record_issue(peer: LocalPeer, issue: HealthIssue, previous: Problem | None)
     first_alert_id = previous.item if previous else None
     alert_id = None
     if health_issues.next_alert_action(issue.severity, state, age_ms) != "wait":
-        alert_id = _publish_alert(peer, issue.text, issue.severity, first_alert_id)
+        alert_id = publish_alert(peer, issue.text, issue.severity, first_alert_id)
     if alert_id is not None:
         first_alert_id = first_alert_id or alert_id
         state = IssueState(age_ms, issue.severity, age_ms, state.alert_count + 1)
@@ -103,13 +103,13 @@ def _resolve_if_due(peer: LocalPeer, problem: Problem, result: CheckResult | Non
         return None
     peer.home.problems.resolve("health_check", peer.clock.wall_ms(), problem.subject)
     text = f"{RESOLVED_TEXT}: {show(peer, problem.text)}" if problem.item else None
-    if text and not _publish_alert(peer, text, "info", problem.item) and _may_publish_later(peer):
+    if text and not publish_alert(peer, text, "info", problem.item) and _may_publish_later(peer):
         return None
     peer.home.problems.clear_alert_state(problem.subject)
     return text
 
 
-def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | None) -> str | None:
+def publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | None) -> str | None:
     """Queue an alert to all peers and return its id, or None if policy or a limit prevents it."""
     if not (_may_publish_later(peer) and is_within_auto_send_limit(peer, ALL)):
         return None

@@ -35,6 +35,7 @@ STATE_SEVERITY = {
 UNRESPONSIVE_STATES = frozenset(("suspect", "dead"))
 GRACE_CHECKS = 3
 MAX_GRACE_INTERVALS = 3
+CATCH_UP_MS = 4 * 60_000  # A synchronised folder may show old heartbeats for this long.
 
 
 def update_liveness(peer: LocalPeer, authorization: Authorization, report: TickReport) -> None:
@@ -232,6 +233,23 @@ def _update_dead_problems(peer: LocalPeer, names: set[str]) -> None:
             now_ms,
             name,
         )
+
+
+def list_confirmed_deaths(peer: LocalPeer) -> set[str]:
+    """Return the dead peers, except those that may only seem so after a sleep or an outage."""
+    checked_ms = peer.home.state.get(state_keys.LAST_WALL_MS)
+    return {
+        problem.subject
+        for problem in peer.home.problems.list_open("dead_peer")
+        if checked_ms - min(problem.since_ms, _find_return_ms(peer)) >= CATCH_UP_MS
+    }
+
+
+def _find_return_ms(peer: LocalPeer) -> int:
+    """Return the time since which this machine has been running, and has had the shared folder."""
+    outages = [problem for problem in peer.home.problems.list_since(0) if problem.kind == "outage"]
+    ends_ms = [outage.resolved_at or peer.clock.wall_ms() for outage in outages]
+    return max([peer.home.state.get(state_keys.RETURNED_AT), *ends_ms])
 
 
 def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:

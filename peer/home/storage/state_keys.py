@@ -223,6 +223,8 @@ TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last su
 OFFER_TEXT = TextKey("offer_text")  # Of the agent's current offer to answer linked clusters.
 HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
 HAS_PRIVATE_INPUT = IntKey("has_private_input")  # Present once a turn could read private data.
+FAILOVER_AT = IntKey("failover_at")  # Present if the last engine that ran was a fallback.
+DEGRADATION_ALERT = TextKey("degradation_alert")  # The id of the open warning about its turns.
 EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
 
 # Owned by peer.agents.assignments.
@@ -230,6 +232,13 @@ ASSIGNMENT_INPUTS = TextKey("assignment_inputs")  # Their hash, as of the last a
 KNOWN_GOALS = TextKey("known_goals")  # The goals that are not new: `ID=DIGEST`, with spaces.
 GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the documents and leads at that time.
 WATCHER = KeyFamily(TextKey, "watcher")  # The last signal, by a request's id and an address.
+
+# Owned by peer.agents.lead.
+LEAD_NOTE = TextKey("lead_note")  # As JSON, the last note's time and the troubles that it has told.
+LEAD_NOTE_INPUTS = TextKey("lead_note_inputs")  # Their hash, and the time of the next look or 0.
+REPAIRED_REQUEST = TextKey(
+    "repaired_request"
+)  # The ids of a note and of a cancelled step's parent.
 
 # Owned by peer.agents.replication. Families are by the other peer and the agent.
 AGENT_COPY = BytesKey("agent_copy")  # The version that a copy holds, or that an agent last sent.

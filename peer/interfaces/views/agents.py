@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.oauth import describe_login_fix
+from peer.agents.lead.choice import list_leads
 from peer.agents.peers import iter_hosted_agents
 from peer.agents.replication.status import find_current_copy
 from peer.agents.status import AgentSummary
@@ -33,6 +34,7 @@ _MAX_NAMES_CHARS = 400
 def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
     """Yield an action item for each thing that keeps one of the agents from its mail."""
     yield from _list_pause_items(peer, agents)
+    yield from _list_lead_items(peer)
     # An agent's calls, and the names of its files, are private to it and its owner.
     if not get_agent_name(peer.caller):
         yield from list_reported_failures(peer)
@@ -119,6 +121,16 @@ def _list_omission_items(peer: LocalPeer, agent: LocalPeer) -> Iterator[ActionIt
     yield make_action_item(
         peer, "omission", agent.name, f"{agent.name}: {text}", remedy, severity="warn"
     )
+
+
+def _list_lead_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    leads = list_leads(peer)
+    if len(leads) > 1:
+        text = f"{' and '.join(leads)} are named as the lead; {leads[0]} counts"
+        machine = get_authorization(peer).get_host(leads[1])
+        place = "" if machine == peer.name else f"on {machine}, "
+        remedy = f"{place}run `peer agent add {leads[1]} --no-lead`"
+        yield make_action_item(peer, "several_leads", leads[0], text, remedy, severity="warn")
 
 
 def _list_move_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionItem]:

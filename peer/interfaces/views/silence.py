@@ -18,6 +18,7 @@ from peer.agents.replication.status import find_current_copy
 from peer.agents.routines.store import RoutineStore
 from peer.agents.status import AgentSummary
 from peer.agents.turns.store import TurnStore
+from peer.bus.health.liveness import list_confirmed_deaths
 from peer.bus.mail.mailbox import POLL_TIMEOUT_S, REPLY_KINDS
 from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
@@ -27,8 +28,6 @@ from peer.interfaces.views.models import make_action_item
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, ShareError
 from soma_registry.inbox import list_inbox
-
-CATCH_UP_MS = 4 * 60_000  # A synchronised folder may show old heartbeats for this long.
 
 
 def list_silent_machines(
@@ -42,10 +41,11 @@ def list_silent_machines(
         offline: Whether to leave out the mail that only the shared folder shows.
     """
     checked_ms = peer.home.state.get(state_keys.LAST_WALL_MS)
+    deaths = list_confirmed_deaths(peer)
     for problem in peer.home.problems.list_open("dead_peer"):
         machine = problem.subject
         hosted = [agent for agent in agents if agent.machine == machine and not agent.is_local]
-        if not hosted or checked_ms - min(problem.since_ms, _find_return_ms(peer)) < CATCH_UP_MS:
+        if not hosted or machine not in deaths:
             continue
         work = [_describe_work(peer, agent, checked_ms, offline=offline) for agent in hosted]
         if not any(work):
@@ -58,13 +58,6 @@ def list_silent_machines(
         commands = ", ".join(f"`peer agent move {name} ~/agents/{name}`" for name in names)
         remedy = f"start {machine} again, or if it is lost, run on {place} {commands}"
         yield make_action_item(peer, "silent_machine", machine, text, remedy, problem.since_ms)
-
-
-def _find_return_ms(peer: LocalPeer) -> int:
-    """Return the time since which this machine has been running, and has had the shared folder."""
-    outages = [problem for problem in peer.home.problems.list_since(0) if problem.kind == "outage"]
-    ends_ms = [outage.resolved_at or peer.clock.wall_ms() for outage in outages]
-    return max([peer.home.state.get(state_keys.RETURNED_AT), *ends_ms])
 
 
 def _describe_work(peer: LocalPeer, agent: AgentSummary, now_ms: int, *, offline: bool) -> str:

@@ -2,16 +2,18 @@
 
 A follow-up reads the thread of each question to follow. It is repeated only when one of its inputs
 has changed or a deadline has passed, so an idle tick costs the same however many there are. This
-also holds for the questions that are assigned later, and for new goals.
+also holds for the questions that are assigned later, for new goals and for the lead's notes.
 """
 
 from __future__ import annotations
 
+import json
 from hashlib import sha256
 
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, limits
 
 _LEAD_FIELD = '"lead":true'  # In canonical JSON, which an idle tick need not parse.
@@ -87,7 +89,7 @@ def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:
 
 
 def update_assignments(peer: LocalPeer) -> None:
-    """Give each new goal to an agent, and take every step that has become possible."""
+    """Give the lead its goals and notes, and take every step that has become possible."""
     home, is_agent = peer.home, is_agent_home(peer.home)
     if not is_agent and home.state.get(state_keys.GOAL_DOCUMENTS) != _hash_goal_inputs(peer):
         from peer.agents.assignments.goals import assign_new_goals
@@ -95,6 +97,8 @@ def update_assignments(peer: LocalPeer) -> None:
         with home.transaction():
             assign_new_goals(peer)
             home.state.put(state_keys.GOAL_DOCUMENTS, _hash_goal_inputs(peer))
+    if not is_agent:
+        _update_lead_note(peer)
     is_watched = is_agent and home.state.list_suffixes(state_keys.WATCHER)
     if not (is_watched or statistics.has_unsettled_assignment(home.db)):
         return
@@ -106,18 +110,41 @@ def update_assignments(peer: LocalPeer) -> None:
             home.state.put(state_keys.ASSIGNMENT_INPUTS, _hash_inputs(peer))
 
 
+def _update_lead_note(peer: LocalPeer) -> None:
+    """If this machine has a lead and its team's state has changed, send any note that is due."""
+    if not any(get_authorization(peer).get_host(name) == peer.name for name in _list_leads(peer)):
+        return
+    home = peer.home
+    deaths = sorted(home.problems.get_subjects("dead_peer"))
+    statuses = (json.loads(row.agent) for row in home.neighbours.all().values() if row.agent)
+    has_signs = deaths or any(map(_shows_trouble, statuses))
+    has_signs = has_signs or statistics.has_unsettled_assignment(home.db)
+    inputs = _hash(deaths, _hash_inputs(peer)) if has_signs else "-"
+    stored, due_ms = (home.state.get(state_keys.LEAD_NOTE_INPUTS) or "- 0").split()
+    if stored != inputs or 0 < int(due_ms) <= peer.clock.wall_ms():
+        from peer.agents.lead.notes import send_note
+
+        next_ms = send_note(peer)
+        with home.transaction(durable=False):
+            home.state.put(state_keys.LEAD_NOTE_INPUTS, f"{inputs} {next_ms}")
+
+
+def _shows_trouble(status: dict[str, object]) -> bool:
+    return any(map(status.get, ("reason", "failed_requests", "stalled_routines")))
+
+
 def _hash_documents(peer: LocalPeer) -> str:
     return _hash(sorted(peer.home.documents.get_digests()))
 
 
-def list_announced_leads(peer: LocalPeer) -> list[str]:
+def _list_leads(peer: LocalPeer) -> list[str]:
     """Return the sorted names of all members whose heartbeats have `lead`."""
     rows = peer.home.neighbours.all().items()
     return sorted(name for name, row in rows if _LEAD_FIELD in row.agent)
 
 
 def _hash_goal_inputs(peer: LocalPeer) -> str:
-    return _hash(_hash_documents(peer), list_announced_leads(peer))
+    return _hash(_hash_documents(peer), _list_leads(peer))
 
 
 def _hash_inputs(peer: LocalPeer) -> str:

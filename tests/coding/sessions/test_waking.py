@@ -29,7 +29,7 @@ from peer.membership.stewards.halts import sign_halt
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, build_classifier
 from soma_protocol import DAY_MS, HOUR_MS, limits
-from soma_protocol.messages import Note, Question
+from soma_protocol.messages import Alert, Note, Question
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.links import queue_forged_item, revoke_key
 from tests.support.network import Network, make_insight, make_network
@@ -535,3 +535,18 @@ def test_only_the_first_of_simultaneous_untrusted_replies_enters_a_turn(
     network.tick("core")
     assert not shop.wake()
     assert shop.list_texts() == ["first"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_resolved", [False, True])
+def test_alert_wakes_a_session_unless_it_is_resolved(
+    network: Network, shop: FakeAgent, is_resolved: bool
+) -> None:
+    """ASSIGN-7."""
+    [alert_id] = network.send("scout", "core", Alert(text="Down.", severity="critical")).ids
+    if is_resolved:
+        network.send(
+            "scout", "core", Alert(text="Up.", severity="info"), re=alert_id, thread=alert_id
+        )
+    network.tick("core")
+    assert (claim_wake(network.peers["core"], shop.id, END_OF_TURN) is None) == is_resolved

@@ -216,7 +216,7 @@ class AgentFile(TomlModel):
     every: _Schedule | None = Field(
         None,
         description="The schedule of its default routine: an interval, a cron expression or "
-        '`"never"`. The default is every six hours, if it leads a goal or has a `HEARTBEAT.md`.',
+        '`"never"`. The default is every six hours, if it has a goal or a `HEARTBEAT.md`.',
         examples=["6h"],
     )
     budget: float = Field(

@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
+from peer.bus.health.resolution import is_ended_alert
 from peer.bus.mail.wake_reasons import Reason
 from peer.coding.sessions.runtime.inbox import (
     is_for_calling_agent,
@@ -216,6 +217,8 @@ def _is_addressed_to_agent(
     if message.kind not in _WAKING_KINDS or message.state == "erased":
         return False
     if message.shown_to == session_id:
+        return False
+    if message.kind == "alert" and is_ended_alert(peer, message.id):
         return False
     if session_id == UNREGISTERED:
         # Such an agent also sees the messages that wait for the user or for a session.

@@ -1,0 +1,136 @@
+"""List the items of `peer status` that a lead can work around (ASSIGN-7).
+
+An item has only names from the roster, IDs and our own words. A request's title, an error and an
+agent's reason for a pause may quote anyone, and the lead trusts its host.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from peer.agents.request_summaries import RequestSummary
+from peer.agents.requests.board import load_board
+from peer.agents.runner.launcher import describe_agent
+from peer.agents.turns.limits import PAUSED_BY_USER
+from peer.bus.health.liveness import list_confirmed_deaths
+from peer.home.agent_facts import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_home_peer
+from peer.trust.members import has_left
+from peer.trust.policy import Action, build_classifier
+from soma_protocol.peer_documents import AgentStatus
+
+_COUNTED_FAILURES = 20
+
+
+class Trouble(NamedTuple):
+    """One item.
+
+    Attributes:
+        key: Stays the same for as long as it lasts.
+        text: A sentence for the lead.
+        lacks_ids: Whether it only counts failed requests, whose copy may still be on its way.
+    """
+
+    key: str
+    text: str
+    lacks_ids: bool = False
+
+
+def read_status(host: LocalPeer, name: str) -> AgentStatus | None:
+    """Return the state of an agent in this home, or else the last one that it has announced."""
+    with open_home_peer(host, host.full_address(name)) as agent:
+        if agent is not None and is_agent_home(agent.home):
+            return describe_agent(agent)
+    row = host.home.neighbours.all().get(name)
+    return AgentStatus(**json.loads(row.agent)) if row and row.agent else None
+
+
+def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
+    """Return the present items about a lead's teammates, and about all requests but the notes."""
+    classifier, get_host = build_classifier(host), get_authorization(host).get_host
+    machines = {
+        name: get_host(name)
+        for address in classifier.list_allowed(Action.WAKE)
+        if get_host(name := host.short_name(address))
+        if name != lead and not has_left(host, address)
+    }
+    deaths = list_confirmed_deaths(host)
+    dead = [name for name, machine in machines.items() if name in deaths or machine in deaths]
+    statuses = {
+        name: status
+        for name in machines
+        if classifier.has_same_user(name) and (status := read_status(host, name))
+    }
+    troubles = [
+        Trouble(f"dead/{name}", f"{name}, on {machines[name]}, has stopped responding.")
+        for name in dead
+    ]
+    stopped = [*dead]
+    for name in (name for name in statuses if name not in dead):
+        if statuses[name].state == "paused" and statuses[name].reason != PAUSED_BY_USER:
+            stopped.append(name)
+            text = f"{name} takes no turns, because of a used-up budget, an outage or a fault."
+            troubles.append(Trouble(f"stopped/{name}", text))
+        elif statuses[name].stalled_routines and not statuses[name].reason:
+            troubles.append(Trouble(f"routine/{name}", f"{name} cannot run one of its routines."))
+    requests = {request.id: request for request in load_board(host).requests}
+    troubles += _list_stalls(requests, lead, stopped)
+    troubles += _list_failures(requests, lead)
+    for name, status in statuses.items():
+        text = f"{name} has {format_count(status.failed_requests, 'failed request')}."
+        unknown = min(status.failed_requests - _count_failures(requests, name), _COUNTED_FAILURES)
+        # With a key for each, a count that falls is no news.
+        troubles += (Trouble(f"failures/{name}/{n}", text, True) for n in range(unknown))
+    return troubles
+
+
+def _list_stalls(
+    requests: Mapping[str, RequestSummary], lead: str, stopped: list[str]
+) -> Iterator[Trouble]:
+    """Yield the open requests of the agents that take no turns."""
+    for request in requests.values():
+        if request.agent not in stopped or request.state == "failed" or request.is_cancelling:
+            continue
+        parent = requests.get(request.parent or "")
+        if request.sender == lead and not (parent and _waits_for(parent, request)):
+            continue  # The lead has given it up, which its agent's copy does not show.
+        text = f"{_name_request(request, lead)} is stalled at {request.agent}."
+        for other in requests.values():
+            if other.sender == lead and other is not parent and _waits_for(other, request):
+                text += f" Your request {other.id[:8]} comes after it."
+        yield Trouble(f"stalled/{request.id}", text)
+
+
+def _list_failures(requests: Mapping[str, RequestSummary], lead: str) -> Iterator[Trouble]:
+    """Yield the failed requests, except those of which the lead has heard or is about to hear."""
+    for request in requests.values():
+        if request.state != "failed" or request.is_cancelling or request.agent == lead:
+            continue
+        if request.sender == lead:
+            parent = requests.get(request.parent or "")
+            if not parent or parent.state != "waiting" or _waits_for(parent, request):
+                continue
+            if parent.updated_at > request.updated_at:
+                continue
+        text = f"{_name_request(request, lead)} to {request.agent} has failed."
+        yield Trouble(f"failed/{request.id}", text)
+
+
+def _count_failures(requests: Mapping[str, RequestSummary], name: str) -> int:
+    """Return how many of the failures in an agent's heartbeat the board may have."""
+    return sum(
+        each.state == "failed" and name in (each.agent, each.sender) for each in requests.values()
+    )
+
+
+def _waits_for(request: RequestSummary, other: RequestSummary) -> bool:
+    return any(wait.id == other.id for wait in request.waiting_for)
+
+
+def _name_request(request: RequestSummary, lead: str) -> str:
+    return f"{'Your request' if request.sender == lead else 'Request'} {request.id[:8]}"
