@@ -20,12 +20,14 @@ from peer.agents.routines.status import (
     describe_routine,
     find_setting_request,
     format_local_time,
+    list_routines,
 )
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
 from peer.agents.turns.limits import is_below_event_share, is_event_turn
 from peer.agents.turns.requesters import get_request_depth, report_removed_reminder
 from peer.agents.turns.requests import check_may_end
+from peer.agents.turns.sight import load_sight
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.turns.succession import NEXT_RUN, may_be_begun
 from peer.home.local_peer import LocalPeer
@@ -92,6 +94,28 @@ def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = ""
             text=_describe_addition(peer, routine),
         )
     return describe_routine(peer, routine)
+
+
+def replace_reminders(peer: LocalPeer, routine: RoutineStatus) -> tuple[list[str], list[str]]:
+    """Remove the calling request's reminders that a new recurring routine's first run repeats.
+
+    Returns:
+        Their names, and those of the remaining reminders that the routine may be meant to replace.
+    """
+    removed, kept = [], []
+    request_id = _get_calling_turn(peer).request_id
+    for row in list_routines(peer, load_sight(peer)):
+        stored = peer.home[RoutineStore].find(row.name)
+        if not (stored and stored.is_reminder and row.next_at):
+            continue
+        signs = [stored.request_id == request_id, row.text == routine.text]
+        signs.append(row.next_at == routine.next_at)
+        if all(signs):
+            remove_own_routine(peer, row.name)
+            removed.append(row.name)
+        elif any(signs):
+            kept.append(row.name)
+    return removed, kept
 
 
 def set_follow_up(peer: LocalPeer, turn: TurnRecord, summary: str, delay_ms: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.routines import reminders
 from peer.agents.routines.status import (
     RoutineStatus,
@@ -29,8 +30,8 @@ from soma_protocol.errors import UsageError
         Tool(
             ["turn"],
             "add_routine",
-            "Set a reminder. text: what to do then. at: when, as a delay such as 30m or 3d, or"
-            " 'friday 09:00'. Leave out every, unless the work repeats (6h, or cron).",
+            "Schedule work. text: what to do then. Give either at, to run only once (30m, 3d,"
+            " 'friday 09:00'), or every, to repeat (6h, cron '0 9 * * mon').",
         )
     ],
     examples=[
@@ -52,20 +53,43 @@ def add_routine(
     Note: The agent is woken with TEXT, and its final text goes to its owner.
 
     Args:
-        at: A local time such as "friday 09:00" or "2027-03-05 14:30", or a delay such as 2h.
-        every: An interval such as 6h, or a cron expression.
+        at: Run once, at a local time ("friday 09:00", "2027-03-05 14:30") or after a delay (2h).
+        every: Repeat by an interval (6h) or a cron expression.
     """
     routine = reminders.add_own_routine(peer, text, at=at, every=every)
-    return Result(routine, map(Note, _format_added(peer, routine)))  # Stdout is the final text.
+    lines = list(_format_added(peer, routine))
+    if every:
+        lines += _format_reminders(peer, *reminders.replace_reminders(peer, routine))
+    return Result(routine, map(Note, lines))  # Stdout is the final text.
 
 
 def _format_added(peer: LocalPeer, routine: RoutineStatus) -> Iterator[str]:
-    if routine.next_at:
+    if routine.next_at and not routine.every:
+        option = "`every`" if load_agent_config(peer.home).engines else "--every"
+        yield (
+            f"Added {routine.name}. It runs only once, on "
+            f"{format_local_time(peer, routine.next_at)}. If the work is to repeat, add the same "
+            f"text again with only {option}, such as '0 9 * * mon' for Mondays at 09:00."
+        )
+    elif routine.next_at:
         yield f"Added {routine.name}. It next runs on {format_local_time(peer, routine.next_at)}."
     elif not routine.problem:
         yield f"An earlier attempt has added {routine.name}, and it has run or was removed."
     if routine.problem:
         yield f"{routine.name} cannot run yet: {routine.problem}"
+
+
+def _format_reminders(peer: LocalPeer, removed: list[str], kept: list[str]) -> Iterator[str]:
+    if removed:
+        yield f"It replaces {', '.join(removed)}."
+    if kept:
+        means = (
+            "`remove_routine`" if load_agent_config(peer.home).engines else "peer routine remove"
+        )
+        yield (
+            f"Still set to run once: {', '.join(kept)}. If this routine replaces that, remove it "
+            f"with {means}."
+        )
 
 
 @operation(

@@ -15,6 +15,8 @@ from peer.agents.routines.status import list_routines
 from peer.agents.routines.store import RoutineRun
 from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.home.text import format_timestamp
+from peer.interfaces.mcp.operation_tools import format_tool_result
+from peer.interfaces.operations.routine import add_routine
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
@@ -186,3 +188,26 @@ def test_routine_that_is_swapped_during_its_approval_does_not_run(make_team, mon
         decide(team[OWNER], request, approve=True)
     team.run(1, DAY_MS)
     assert len(team.list_turns("aide")) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "at", "is_replaced"),
+    [("Report.", "monday 09:00", True), ("Report it.", "monday", False), ("Report.", "2h", False)],
+)
+def test_routine_replaces_or_names_the_reminder_that_was_meant_to_repeat(
+    make_team, text: str, at: str, is_replaced: bool
+) -> None:
+    results = []
+
+    def schedule(turn: Turn) -> None:
+        for arguments in ({"text": text, "at": at}, {"text": "Report.", "every": "0 9 * * mon"}):
+            result = add_routine.run(turn.peer.local, arguments)
+            results.append("\n".join(format_tool_result(result)))
+
+    team = make_team(aide=on_mail(schedule))
+    team.api().send("aide", "Report every Monday at 9.")
+    team.run(2)
+    assert "only once" in results[0]
+    assert "--every" in results[0]
+    assert "reminder-1" in results[1]
+    assert list_own_names(team) == ["reminder-1", "routine-1"][is_replaced:]
