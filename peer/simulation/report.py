@@ -28,6 +28,7 @@ from soma_protocol.errors import UsageError
 MAX_ROWS = 200  # Per table. The JSON file has all rows.
 MAX_LINES = 60  # In the plot of reputations.
 MAX_SCORES = 5  # The authors that the summary names.
+_MAX_NAMED_AGENTS = 3
 _COLUMNS = 48
 _COLOURS = 6  # The template has this many.
 _LOW_SCORE = 0.5
@@ -88,7 +89,15 @@ def summarize(result: SimulationResult) -> dict[str, str]:
     if busiest and len(result.agents) > 1:
         turns = format_count(busiest.turns, "turn")
         sent = format_count(busiest.messages, "message")
-        figures["busiest"] = f"{busiest.agent}: {turns}, {sent} sent"
+        names = [
+            entry.agent
+            for entry in result.activity
+            if (entry.turns, entry.messages) == (busiest.turns, busiest.messages)
+        ]
+        shown = ", ".join(names[:_MAX_NAMED_AGENTS])
+        if omitted := len(names[_MAX_NAMED_AGENTS:]):
+            shown += f" and {omitted} more"
+        figures["busiest"] = f"{shown}: {turns}, {sent} sent{' each' * (len(names) > 1)}"
     if result.messages:
         figures["messages"] = f"{len(result.messages)} sent"
     if result.questions:

@@ -285,3 +285,13 @@ def test_unmet_expectation_exits_with_1_and_shows_the_answer(peer: PeerCli) -> N
     assert max(map(len, summary.splitlines())) <= 80
     (peer.base / "coin.toml").write_text((COIN % "heads").replace("answer_has", "answer"))
     assert "coin.toml, line 6: " in peer("simulate", "coin.toml", code=2).stderr
+
+
+@pytest.mark.integration
+def test_summary_names_all_agents_that_are_equally_busy(peer: PeerCli) -> None:
+    (peer.base / "tie.toml").write_text(
+        'duration = "10m"\nagents = [{name = "scout", function = "agent.py:turn", count = 2}]\n'
+        'messages = [{to = "scout", text = "What does Birch charge?"}]\n'
+    )
+    summary = peer("simulate", "tie.toml").stdout
+    assert "busiest    scout-1@main, scout-2@main: 3 turns" in summary
