@@ -11,10 +11,11 @@ from collections.abc import Collection, Mapping
 
 # The tokens of the common chat templates.
 _TOKEN = re.compile(
-    r"</?tool_(?:call|use)>|<function(?:=\w|_calls?>)|<(?:\w+:)?invoke name=|^<tools>\s*+\{"
+    r"</?tool_(?:call|use)>|<function(?:=\w|_calls?>)|<(?:\w+:)?invoke name=|^<tools>\s*+[\[{]"
     r"|\[TOOL_(?:CALLS|REQUEST)\]|<[|\uff5c](?:tool[_\u2581]call|python_tag|channel\|>commentary)",
     re.MULTILINE,
 )
+_MARGINS = re.compile(r"^[ \t]*+(?:[|>][ \t]*+)++", re.MULTILINE)
 _CODE = re.compile(r"```(?!tool_).*?```|`[^`\n]++`", re.DOTALL)
 # The definition of a tool has the same keys, but a schema as its parameters.
 _JSON_CALL = re.compile(
@@ -34,6 +35,11 @@ _NAMED_CALLS = (
 _NAMED_PATTERNS = tuple(map(re.compile, _NAMED_CALLS))
 
 
+def remove_margins(text: str) -> str:
+    """Remove the marks `|` and `>` of a prompt's quotations, which a model may imitate."""
+    return _MARGINS.sub("", text)
+
+
 def find_unparsed_call(text: str, tools: Mapping[str, Collection[str]]) -> str | None:
     """Return the tool that a text tries to call, "" if that is unknown, or None if it has no call.
 
@@ -41,6 +47,7 @@ def find_unparsed_call(text: str, tools: Mapping[str, Collection[str]]) -> str |
         text: A model's reply, in which its server has found no call.
         tools: The names of each tool's parameters, by its name, as far as they are known.
     """
+    text = remove_margins(text)
     for pattern in _NAMED_PATTERNS:
         for match in pattern.finditer(text):
             name, key = match["name"], match.groupdict().get("key")

@@ -13,6 +13,7 @@ per session.
 - `interface` and `progress`: what each API provides, and the draft of a reply.
 - `anthropic_api`, `openai_api` and `sdk`: those two makers, through their SDKs, loaded on demand.
 - `chat_api`, `chat_stream` and `reply_text`: all other servers, and tool calls as text.
+- `non_answers`: replies that only imitate a call or copy the prompt.
 - `tools` and `guarded_tools`: the file and shell tools, with and without a sandbox.
 - `tool_server`: the other tools, which the task or the turn serves.
 - `tool_selection`: the tools that a turn is offered, and the way to the others.

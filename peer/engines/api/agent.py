@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from peer.engines.api.client import ModelClient
 from peer.engines.api.history import Json, Message, SessionLog, ToolCall
 from peer.engines.api.interface import ModelError, ModelReply
+from peer.engines.api.non_answers import SentText, list_sent_texts
+from peer.engines.api.reply_text import parse_calls
 from peer.engines.api.tool_selection import CALLER, LOADER, load_tools, select_tools, unwrap_call
 from peer.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
 from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
@@ -24,12 +26,14 @@ from peer.engines.interface.transcript import (
     summarize_call,
 )
 from peer.engines.prices import PriceList, TokenUsage, compute_charge
-from peer.engines.unparsed_calls import find_unparsed_call
+from peer.engines.unparsed_calls import find_unparsed_call, remove_margins
+from peer.home.text import one_line
 from soma_protocol.records import record, replace
 
 MAX_ROUNDS = 500
 _MAX_REPEATED_ROUNDS = 10
-_MAX_UNUSABLE_REPLIES = 3  # In a row.
+MAX_UNUSABLE_REPLIES = 3  # In a row.
+_MAX_SHOWN_CHARS = 500
 _CLOSING_TOOLS = ("finish", "ask_submitter")
 _IDEMPOTENT_TOOLS = (
     *_CLOSING_TOOLS,
@@ -44,18 +48,36 @@ _TRUNCATED = (
     "Your last reply was too long and was discarded; none of its tools ran. Continue in smaller"
     " steps."
 )
+_DISCARDED = "A reply was no answer, and was discarded."
 _EMPTY = "Your last reply had neither text nor a tool call. Continue."
 _UNSENT = (
     "Your last reply was empty, and nobody has received the text that you wrote beside your tool"
     " calls. Write your whole final text now, or only NO_REPLY if there is nothing to send."
 )
-_UNPARSED = (
-    "Your last reply had a tool call written as text, so nothing was done and nothing was sent."
-    " Call {tool} through your tool interface, or else answer in words without the call."
-)
 NO_ACTION_REMARK = "[No action was taken: this model lacks tool support, and called no tool.]"
 # The reserved words of `peer.agents.final_text`, which is too costly to load in this process.
 _RESERVED_TEXT = re.compile(r"[\W_]*(?:(?:NO_REPLY|HEARTBEAT_OK|UNKNOWN)[\W_]*)?")
+
+
+class _Mistake(NamedTuple):
+    """A kind of unusable reply, with the model's correction and the error if it persists."""
+
+    correction: str
+    error: str
+
+
+_UNPARSED = _Mistake(
+    "Your last reply had a tool call written as text, so nothing was done and nothing was sent."
+    " Call {tool} through your tool interface, or else answer in words without the call.",
+    "the model writes its tool calls as text, which its server does not parse; "
+    "check the server's chat template, or try another model",
+)
+_COPIED = _Mistake(
+    "Your last reply only copied text that you were given, so nothing was done and nothing was"
+    " sent. Answer in your own words, without the marks and headings of your prompt. If you mean"
+    " to quote something, add a sentence of your own.",
+    "the model only copies its prompt, and gives no answer; try another model",
+)
 
 
 @record(kw_only=True)
@@ -100,7 +122,10 @@ class ApiAgent:
         price = setup.prices.find_owner_price(setup.client.model)
         self._is_free = price is not None and not any(price.tiers[0])
         self._has_submitted = False
-        setup.client.on_draft = lambda text: setup.emit(EngineEvent(draft=text))
+        self._sent = self._collect_sent_text()
+        setup.client.on_draft = lambda text: setup.emit(
+            EngineEvent(draft=self._sent.filter_draft(text))
+        )
         setup.client.on_discard = self._add_usage
 
     def run_turn(self, prompt: str) -> EngineEvent:
@@ -157,26 +182,34 @@ class ApiAgent:
         return f"{NO_ACTION_REMARK}\n{text}"  # A preview shows only the first lines.
 
     def _request_usable_reply(self) -> Message:
-        """Return a complete reply, asking again if it is truncated, empty or a call as text.
+        """Return a complete reply, asking again if it is truncated, empty or no answer.
 
+        An unusable reply stays out of the conversation, because the model would copy it.
         A model may take the text beside its calls for its answer, and then end with an empty reply.
         It is asked once more, and after another empty reply that text is the answer.
         """
         setup = self._setup
         unsent_text = "" if setup.client.is_task else self._collect_unsent_text()
-        for attempt in range(_MAX_UNUSABLE_REPLIES):
+        for attempt in range(MAX_UNUSABLE_REPLIES):
             self._check_budget()
             messages = self._log.messages
-            reply = setup.client.request_reply(messages, self._select_tools(), self._parameters)
+            self._sent = self._collect_sent_text()
+            reply = setup.client.request_reply(messages, self._select_tools())
             self._add_usage(reply)
-            message = reply.message
-            text = "" if reply.is_truncated or reply.refusal else message.text
+            is_complete = not (reply.is_truncated or reply.refusal)
+            message = self._take_written_calls(reply.message)
+            mistake = self._find_mistake(message) if is_complete else None
+            if message.calls and self._find_text_mistake(message.text):
+                message = replace(message, text="")
+            text = message.text if is_complete and not mistake else ""
             setup.emit(self._build_event(text=text, model=reply.model))
             if reply.refusal:
                 raise ModelError(f"the model refused to answer ({reply.refusal})", "flagged")
-            if advice := self._explain_unparsed_call(reply):
-                self._log.add_reply(message)
-                reminder = advice
+            if mistake:
+                self._report_discarded(message)
+                if setup.client.is_task and self._has_submitted and not message.calls:
+                    return replace(message, text="", extras={})  # Its result needs no more text.
+                reminder = mistake.correction
             elif reply.is_truncated:
                 setup.client.make_room(reply, messages)
                 reminder = _TRUNCATED
@@ -193,24 +226,57 @@ class ApiAgent:
                 "once, or use a model with a larger output limit and context",
                 "oversized",
             )
-        if advice is not None:
-            raise ModelError(
-                "the model writes its tool calls as text, which its server does not parse; "
-                "check the server's chat template, or try another model"
-            )
-        raise ModelError("the model's replies were empty or had only reasoning; try another model")
+        empty = "the model's replies were empty or had only reasoning; try another model"
+        raise ModelError(mistake.error if mistake else empty, "unusable")
+
+    def _collect_sent_text(self) -> SentText:
+        client = self._setup.client
+        return SentText(
+            client.instructions, self._log.messages, self._parameters, is_task=client.is_task
+        )
+
+    def _take_written_calls(self, message: Message) -> Message:
+        """Turn a text that consists of calls into those, unless the model may have copied one."""
+        calls = [] if message.calls else parse_calls(message.text, self._parameters)
+        is_marked = remove_margins(message.text) != message.text
+        if not calls or any(self._sent.has_call(call, is_marked=is_marked) for call in calls):
+            return message
+        return replace(message, text="", calls=calls)
+
+    def _find_mistake(self, message: Message) -> _Mistake | None:
+        """Return why a reply's answer, or a text that it sends with a tool, is none."""
+        if message.calls:
+            for call in map(unwrap_call, message.calls):
+                for text in list_sent_texts(call):
+                    if call.name == "reply" and self._sent.is_question(text):  # Others pass it on.
+                        return _COPIED
+                    if mistake := self._find_text_mistake(text):
+                        return mistake
+            return None
+        # Any other text that consists of calls has become those.
+        if parse_calls(message.text, self._parameters) or self._sent.is_question(message.text):
+            return _COPIED
+        is_task = self._setup.client.is_task
+        name = None if is_task else find_unparsed_call(message.text, self._parameters)
+        if name is None or self._sent.is_copy(message.text):
+            return self._find_text_mistake(message.text)
+        return _describe_unparsed_call(name)
+
+    def _find_text_mistake(self, text: str) -> _Mistake | None:
+        if self._sent.is_stand_in(text):
+            return _describe_unparsed_call("")
+        return _COPIED if self._sent.is_copy(text) else None
+
+    def _report_discarded(self, message: Message) -> None:
+        """Show an unusable reply in the log, but neither as a step nor to a later session."""
+        texts = [message.text, *(format_tool_input(call.arguments) for call in message.calls)]
+        text = one_line(f"--- discarded as no answer: {' '.join(texts)}", _MAX_SHOWN_CHARS)
+        self._setup.emit(EngineEvent(text=text, transcript=(TranscriptEntry("note", _DISCARDED),)))
 
     def _select_tools(self) -> Sequence[Tool]:
         client, tools = self._setup.client, self._setup.tools
         briefing = f"{client.instructions}\n{self._log.messages[0].text}"
         return tools if client.is_task else select_tools(tools, briefing)
-
-    def _explain_unparsed_call(self, reply: ModelReply) -> str | None:
-        """Return a correction if a turn's answer would have a tool call in it, or else None."""
-        if self._setup.client.is_task or reply.message.calls or reply.is_truncated:
-            return None
-        name = find_unparsed_call(reply.message.text, self._parameters)
-        return name if name is None else _UNPARSED.format(tool=f"`{name}`" if name else "the tool")
 
     def _collect_unsent_text(self) -> str:
         """Return the texts beside the calls since the last answer or reserved word."""
@@ -219,8 +285,7 @@ class ApiAgent:
             if reply.role != "assistant" or (reply.calls and not reply.text):
                 continue
             if not reply.calls or _RESERVED_TEXT.fullmatch(reply.text):
-                is_answer = find_unparsed_call(reply.text, self._parameters) is None
-                texts = [] if is_answer else texts
+                texts = []
             else:
                 texts.append(reply.text)
         answers = (text for text in texts if find_unparsed_call(text, self._parameters) is None)
@@ -301,3 +366,8 @@ class ApiAgent:
             unpriced_tokens=unpriced_tokens,
             **fields,
         )
+
+
+def _describe_unparsed_call(name: str) -> _Mistake:
+    tool = f"`{name}`" if name else "the tool"
+    return _UNPARSED._replace(correction=_UNPARSED.correction.format(tool=tool))

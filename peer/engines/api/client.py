@@ -10,7 +10,7 @@ from __future__ import annotations
 import gc
 import json
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from importlib import import_module
@@ -29,7 +29,7 @@ from peer.engines.api.interface import (
 )
 from peer.engines.api.progress import Progress
 from peer.engines.api.rejections import Rejection
-from peer.engines.api.reply_text import extract_calls, strip_reasoning
+from peer.engines.api.reply_text import strip_reasoning
 from peer.engines.api.tools import Tool
 from peer.engines.json_fields import get_field, get_text, list_objects, parse_object
 from peer.engines.providers import SDK_MODULES, Provider
@@ -105,15 +105,12 @@ class ModelClient:
         self._has_inspected_server = False
         self._window = ollama.ContextWindow()
 
-    def request_reply(
-        self, messages: Sequence[Message], tools: Sequence[Tool], tool_names: Collection[str] = ()
-    ) -> ModelReply:
-        """Return the model's next reply, without reasoning and with all of its tool calls.
+    def request_reply(self, messages: Sequence[Message], tools: Sequence[Tool]) -> ModelReply:
+        """Return the model's next reply, without reasoning.
 
         Args:
             messages: The conversation. It is trimmed if it exceeds the model's context.
             tools: The tools that the model is offered.
-            tool_names: All tools that it may call, if those are more.
 
         Raises:
             ModelError: The server cannot be reached, it rejects the request for good, or its
@@ -138,7 +135,7 @@ class ModelClient:
                 if rejection.status == HTTPStatus.SERVICE_UNAVAILABLE:
                     self._inspect_server()  # While llama.cpp loads its model, it refuses lookups.
                 continue
-            reply = self._parse_reply(request, body, tool_names or [tool.name for tool in tools])
+            reply = self._parse_reply(request, body)
             if self._check_context_window(request, body, reply, messages):
                 return reply
 
@@ -189,7 +186,7 @@ class ModelClient:
         except ModelError, Rejection:
             if progress.output_chars:
                 with suppress(ModelError):
-                    reply = self._parse_reply(request, progress.build_response(), ())
+                    reply = self._parse_reply(request, progress.build_response())
                     # The usage at the start of a stream does not cover its output.
                     tokens = max(reply.output_tokens, progress.output_chars // _CHARS_PER_TOKEN)
                     self.on_discard(replace(reply, output_tokens=tokens))
@@ -210,9 +207,7 @@ class ModelClient:
         prompt = Prompt(self.model, messages, tools, schema)
         return self._api.build_request(prompt, self.dialect) | self._sampling
 
-    def _parse_reply(
-        self, request: Json, response: Json, tool_names: Collection[str]
-    ) -> ModelReply:
+    def _parse_reply(self, request: Json, response: Json) -> ModelReply:
         try:
             reply = self._api.parse_reply(response)
         except FORMAT_ERRORS:
@@ -221,13 +216,9 @@ class ModelClient:
                 f"the server's response has no reply in the {self._provider.format} format; check "
                 f"{section}.url and {section}.format"
             ) from None
-        text = strip_reasoning(reply.message.text)
-        calls = reply.message.calls
-        if not calls:
-            text, calls = extract_calls(text, tool_names)
         return replace(
             reply,
-            message=replace(reply.message, text=text, calls=calls),
+            message=replace(reply.message, text=strip_reasoning(reply.message.text)),
             # A resumed session requests this name, and a gateway may not accept the one it reports.
             model=self.model or reply.model,
             input_tokens=reply.input_tokens or _measure_request(request) // _CHARS_PER_TOKEN,

@@ -5,16 +5,20 @@ Other markup of a chat template is for the server to parse.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection
 
 from peer.engines.api.history import Json, ToolCall
-from peer.engines.json_fields import get_text, parse_object
+from peer.engines.json_fields import get_text
+from peer.engines.unparsed_calls import remove_margins
 from peer.platform import exact_json
 
 # The chat template may have opened the block, and the output limit may have cut it off.
 _REASONING = re.compile(r"\A(?:\s*<think>.*?(?:</think>|\Z)|.*?\n</think>\n)", re.DOTALL)
-_WRAPPER = re.compile(r"\A(?:```\w*|<tool_call>)|(?:```|</tool_call>)\Z")
+WRAPPER = re.compile(r"```\w*+|</?(?:tools|tool_calls?)>")
+_BETWEEN_CALLS = re.compile(rf"(?:{WRAPPER.pattern}|[\s,\[\]])*+")
+_DECODER = json.JSONDecoder(parse_float=exact_json.parse_float, strict=False)
 
 
 def strip_reasoning(text: str) -> str:
@@ -31,9 +35,22 @@ def parse_arguments(value: object) -> Json | None:
     return (value or {}) if isinstance(value, dict | None) else None
 
 
-def extract_calls(text: str, tool_names: Collection[str]) -> tuple[str, list[ToolCall]]:
-    """Return a reply's text, or else the call that is its entire text. A quoted call is text."""
-    call = parse_object(_WRAPPER.sub("", text), exact_json.parse_float)
-    if get_text(call, "name") in tool_names and "arguments" in call:
-        return "", [ToolCall("", call["name"], parse_arguments(call["arguments"]))]
-    return text, []
+def parse_calls(text: str, tool_names: Collection[str]) -> list[ToolCall]:
+    """Return the calls that are a reply's entire text, apart from margins, fences and tags."""
+    return _parse_bare_calls(text, tool_names) or _parse_bare_calls(
+        remove_margins(text), tool_names
+    )
+
+
+def _parse_bare_calls(text: str, tool_names: Collection[str]) -> list[ToolCall]:
+    calls = []
+    position = 0
+    while (gap := _BETWEEN_CALLS.match(text, position)) and gap.end() < len(text):
+        try:
+            call, position = _DECODER.raw_decode(text, gap.end())
+        except RecursionError, ValueError:
+            return []
+        if get_text(call, "name") not in tool_names or "arguments" not in call:
+            return []
+        calls.append(ToolCall("", call["name"], parse_arguments(call["arguments"])))
+    return calls

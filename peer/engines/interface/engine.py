@@ -18,8 +18,9 @@ if TYPE_CHECKING:  # A driver imports this module, and should not have to load t
 
 # A `flagged` or `oversized` request would fail again, and says nothing about the engine. For the
 # other kinds, the engine is paused, and the attempt does not count as a failure.
+# The exception is `unusable`: the model gave no answer, and a turn tries its next engine.
 # An empty string means that the engine has not classified the error.
-ErrorKind = Literal["", "usage_limit", "outage", "login", "flagged", "oversized"]
+ErrorKind = Literal["", "usage_limit", "outage", "login", "flagged", "oversized", "unusable"]
 STUCK_NOTE = (
     "You have produced no output for a long time. Continue, or explain what is blocking you."
 )

@@ -3,6 +3,7 @@
 The agent's engines are tried in order. After a usage limit, a failed login or an outage, an engine
 gets the same cooldown as after a task, and the next one takes over. If all of them are in cooldown,
 they are tried regardless: the agent has its own backoff, and the user may have fixed the cause.
+The next engine also takes over from a model that gives no answer, which gets no cooldown.
 """
 
 from __future__ import annotations
@@ -204,16 +205,19 @@ class _EngineChain:
         self._turn = turn
         self._protect = protect
         self._prompt = prompt
+        self._non_answers: list[TurnResult] = []
 
     def run(self) -> TurnResult:
         """Return the result of the first engine that works, or the reasons why none does."""
         failures = []
         for result in self._try_engines():
-            if not result.is_unavailable:
+            if not (result.is_unavailable or result in self._non_answers):
                 return result
             self._turn.write_log(f"--- {result.error}")
             failures.append(result)
         error = ". ".join(dict.fromkeys(failure.error for failure in failures))
+        if self._non_answers:  # This uses up a retry, because waiting does not improve a model.
+            return TurnResult(error=error)
         return _postpone(error, min(failure.retry_at_ms for failure in failures))
 
     def _try_engines(self) -> Iterator[TurnResult]:
@@ -296,6 +300,9 @@ class _EngineChain:
         if self._turn.is_restricted:  # An outsider's question must not pause the engine.
             return _postpone(f"{name} failed: {event.error}")
         kind = event.error_kind or classify_message(event.error)
+        if kind == "unusable":
+            self._non_answers.append(TurnResult(error=f"{name} failed: {event.error}"))
+            return self._non_answers[-1]
         if kind in ("flagged", "oversized"):
             # A reply that was too long has nothing to do with the briefing.
             may_shorten = kind == "flagged" or not event.tokens

@@ -356,7 +356,10 @@ def build_opening_prompt(
 def _describe_last_steps(entries: list[TranscriptEntry]) -> list[str]:
     """Return the last steps of an unfinished session, for an engine that cannot resume it."""
     steps = [
-        summarize_call(entry) if entry.kind == "call" else truncate(entry.text, _MAX_MESSAGE_CHARS)
+        # A small model would take the log's form of a call for the way to make one.
+        f"It used the tool {summarize_call(entry).removeprefix('> ')}"
+        if entry.kind == "call"
+        else truncate(entry.text, _MAX_MESSAGE_CHARS)
         for entry in entries
         if entry.kind in ("call", "message")
     ]

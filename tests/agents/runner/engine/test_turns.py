@@ -529,3 +529,15 @@ def test_flagged_result_of_a_tool_is_not_recalled(
     assert rig.ask().is_rejected
     assert rig.ask("Did you refund 1042?").outcome == "done"
     assert "refund 1042 Result" in rig.inputs[-1][0]
+
+
+@pytest.mark.parametrize("second", [ANSWER, OUTAGE, None])
+def test_turn_without_an_answer_goes_to_the_next_engine_or_fails(
+    rig: Rig, second: EngineEvent | None
+) -> None:
+    """BRIEF-5."""
+    unusable = EngineEvent(ended=True, error="it only copies", error_kind="unusable")
+    rig.events = {"first": [unusable], "second": [second or unusable]}
+    turn = rig.ask()
+    assert rig.started == ["first", "second"]
+    assert (turn.outcome, turn.is_postponed) == ("done" if second is ANSWER else "failed", False)
