@@ -32,7 +32,6 @@ ALLOWED_MODULES = {
     # These add parties that no roster lists, or label and word a decision of the policy.
     r"\bParty\.[A-Z]|\bOWNERS\b": {
         "agents/turns/causes",
-        "agents/briefing/team",
         "trust/audiences",
         "forge/polling/context",
         "tasks/learning/lessons",

@@ -324,7 +324,7 @@ def test_newcomer_sees_an_earlier_removal(team: Team) -> None:
     team.join(team.second, team.invite("other"))
     team.check_mail(team.second, "other")
     rows = team.second("member", "list", "--json").json
-    assert {row["name"]: row["state"] for row in rows} == {"scout": "revoked"}
+    assert {row["name"]: row["state"] for row in rows}["scout"] == "revoked"
 
 
 def test_typing_error_at_any_position_of_a_code_is_a_usage_error(team: Team) -> None:

@@ -84,5 +84,6 @@ def add_pools(peer: LocalPeer, listing: MemberListing) -> None:
             left=False,
             reputation=None,
         )
-        listing.rows.append(summary.to_json() | {"engines": None, "work": [], "pool": pool})
+        fields = {"kind": "pool", "engines": None, "work": [], "pool": pool}
+        listing.rows.append(summary.to_json() | fields)
     listing.notes.extend(format_pools(pools, "pool "))

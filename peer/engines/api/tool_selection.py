@@ -28,6 +28,7 @@ _HINTS = {
     "reply": "to attach files",
     "read_message": "if one is cut",
     "requests": "to list or cancel work",
+    "team": "health, records",
     "finish": "to follow up later",
     "propose": "for a vote",
 }

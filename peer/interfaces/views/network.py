@@ -1,4 +1,4 @@
-"""Describe the network and its members for `peer network` and `peer member list`."""
+"""Describe the network and its members for `peer network`."""
 
 from __future__ import annotations
 
@@ -11,13 +11,10 @@ from peer.home.effective_documents import (
     parse_readable_body,
     parse_stored_body,
 )
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import call_with_timeout
 from peer.home.storage.paths import Identity
 from peer.home.text import Row, format_timestamp
-from peer.interfaces.views.hooks import MemberListing, ViewHooks
-from peer.interfaces.views.status import list_neighbours
 from peer.membership.stewards.applicants import list_applicants
 from peer.membership.stewards.catalog import DocumentCatalog
 from peer.membership.stewards.charters import list_charters
@@ -192,11 +189,3 @@ def _revoked_row(body: Revocation) -> Row:
     """Describe a key that is revoked within a scope."""
     fingerprint = format_key_fingerprint(body.key)
     return {"fingerprint": fingerprint, "scope": body.scope, "reason": body.reason}
-
-
-def list_members(peer: LocalPeer) -> MemberListing:
-    """Return the JSON row of each other member, with all that extensions add to the list."""
-    listing = MemberListing([neighbour.to_json() for neighbour in list_neighbours(peer)], [], [])
-    for hooks in list_hooks(ViewHooks):
-        hooks.extend_members(peer, listing)
-    return listing

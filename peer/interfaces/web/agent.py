@@ -39,6 +39,7 @@ from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.conversation import find_open_question, list_conversation, send_to_agent
 from peer.interfaces.formatting import undo
+from peer.interfaces.views.members import list_members
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import actions, requests, stewards, team
 from peer.interfaces.web.models import (
@@ -87,7 +88,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
         is_readable = agent.state != "damaged"
         details = _describe_records(host, records, agent) if records and is_readable else None
     values = {
-        "agent": team.describe_agent(peer, status, agent),
+        "agent": team.describe_agent(peer, list_members(peer.local), agent),
         "details": details,
         "is_paused_by_user": agent.reason == PAUSED_BY_USER,
         "messages": messages,

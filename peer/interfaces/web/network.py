@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-
-from peer.bus.health.liveness import UNRESPONSIVE_STATES
+from peer.agents.teammates.formatting import describe_kind, format_record
 from peer.home.storage.paths import get_home_root, list_identities
 from peer.home.text import Row, format_count
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import Neighbour
-from peer.interfaces.views.status import describe_invitations, list_neighbours
+from peer.interfaces.views.members import Member, list_members
+from peer.interfaces.views.status import describe_invitations
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Page, PageRequest
 from peer.knowledge.gossip.status import list_link_statuses
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.records import replace
 
 MAX_LISTED_PEERS = 30
 _STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", "revoked")
@@ -22,9 +19,10 @@ _STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", 
 
 def build_network_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of the bridges, and of each peer with its liveness and its controls."""
-    peers = _list_peer_rows(peer, list_neighbours(peer.local))
-    online = len([row for row in peers if row["state"] in ("alive", "late")])
-    member_count = sum(row["state"] != "revoked" for row in peers)
+    peers = _list_peer_rows(peer)
+    others = [row for row in peers if not row["is_self"]]
+    online = len([row for row in others if row["state"] in ("alive", "late")])
+    member_count = sum(row["state"] != "revoked" for row in others)
     title = (
         f"{online} of {format_count(member_count, 'peer', group_digits=True)} online."
         if member_count
@@ -44,35 +42,29 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
     return Page("network.html", "Network", title, values)
 
 
-def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
-    """Return template rows for the other members, the unhealthy ones first."""
-    now_ms = peer.local.clock.wall_ms()
+def _list_peer_rows(peer: Peer) -> list[Row]:
+    """Return template rows for the members, the unhealthy ones first and this machine last."""
+    local = peer.local
+    now_ms, authorization = local.clock.wall_ms(), get_authorization(local)
     rows = [
-        neighbour.to_json()
+        describe_member(member, now_ms)
         | {
-            "address": peer.local.full_address(neighbour.name),  # A cluster may have its name.
-            "liveness": filters.describe_liveness(neighbour, now_ms),
-            "is_halted": _is_halted(peer, neighbour),
-            "is_unhealthy": filters.is_silent(neighbour),
+            "address": local.full_address(member.name),  # A cluster may have its name.
+            "is_self": member.name == local.name,
+            "is_halted": bool(authorization.get_halts_for(local.full_address(member.name))),
         }
-        for neighbour in _apply_current_halts(peer, neighbours)
-        if not neighbour.left
+        for member in list_members(local)
+        if not member.left
     ]
-    return sorted(rows, key=lambda row: (_STATES_WORST_FIRST.index(row["state"]), row["name"]))
+    order = _STATES_WORST_FIRST.index
+    return sorted(rows, key=lambda row: (row["is_self"], order(row["state"]), row["name"]))
 
 
-def _is_halted(peer: Peer, neighbour: Neighbour) -> bool:
-    auth = get_authorization(peer.local)
-    return bool(auth.all_halts and auth.get_halts_for(peer.local.full_address(neighbour.name)))
-
-
-def _apply_current_halts(peer: Peer, neighbours: Sequence[Neighbour]) -> Iterator[Neighbour]:
-    """Update the neighbours' states with the halts and resumes signed since the last tick."""
-    for neighbour in neighbours:
-        is_halted = _is_halted(peer, neighbour)
-        if neighbour.state not in UNRESPONSIVE_STATES and is_halted != (
-            neighbour.state == "halted"
-        ):
-            yield replace(neighbour, state="halted" if is_halted else "unknown")
-        else:
-            yield neighbour
+def describe_member(member: Member, now_ms: int) -> Row:
+    """Return a member's JSON, with the phrases for its `liveness`, `place` and `topics`."""
+    return member.to_json() | {
+        "liveness": filters.describe_liveness(member, now_ms),
+        "is_unhealthy": filters.is_silent(member),
+        "place": describe_kind(member),
+        "topics": format_record(member.record),
+    }

@@ -6,6 +6,7 @@ requests and the user's mail are added, from this machine's agents and its copie
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -15,12 +16,14 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
+from peer.interfaces.views.members import Member, list_members
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.changes import describe_changes
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
+from peer.interfaces.web.network import describe_member
 from peer.interfaces.web.requests import describe_open_requests
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import format_id
@@ -50,7 +53,8 @@ class ItemLink(NamedTuple):
 
 def _describe_team(peer: Peer, status: Status) -> Row:
     """Return the agents, their open requests and changes, the mail, the charter and the cost."""
-    agents = [describe_agent(peer, status, agent) for agent in status.agents]
+    members = list_members(peer.local)
+    agents = [describe_agent(peer, members, agent) for agent in status.agents]
     return {
         "agents": sorted(agents, key=lambda row: not row["obstacle"]),
         "conversations": list_conversations(peer, None, MAX_CONVERSATIONS),
@@ -63,16 +67,17 @@ def _describe_team(peer: Peer, status: Status) -> Row:
     }
 
 
-def describe_agent(peer: Peer, status: Status, agent: AgentSummary) -> Row:
-    """Return an agent's JSON with its `heartbeat`, its `obstacle` and its `last_turn`."""
+def describe_agent(peer: Peer, members: Sequence[Member], agent: AgentSummary) -> Row:
+    """Return an agent's JSON with its `member`, `heartbeat`, `obstacle` and `last_turn`."""
     turns = []
     # One unreadable copy must not hide the other agents. `peer agent log` reports it.
     with suppress(HomeError), open_agent_records(peer.local, agent.name) as local:
         turns = list_agent_turns(local, 1) if local else []
-    neighbour = next((entry for entry in status.neighbours if entry.name == agent.name), None)
     now_ms = peer.local.clock.wall_ms()
+    member = next((describe_member(m, now_ms) for m in members if m.name == agent.name), None)
     return agent.to_json() | {
-        "heartbeat": filters.describe_liveness(neighbour, now_ms) if neighbour else "never seen",
+        "member": member,
+        "heartbeat": member["liveness"] if member else "never seen",
         "obstacle": describe_obstacle(agent),
         "last_turn": turns[0].to_json() if turns else None,
     }

@@ -38,7 +38,7 @@ def test_added_agent_is_alive_and_takes_a_turn_for_a_message(laptop: Machine) ->
     added = laptop.add_agent("research", "--role", "Tracks prices")
     assert (added["admitted"], added["host"]) == (True, "kay")
     assert sorted(os.listdir(laptop.base / "research")) == ["AGENTS.md", "NOTES.md", "agent.toml"]
-    [member] = laptop("member", "list", "--json").json
+    [member, _] = laptop("member", "list", "--json").json
     assert (member["name"], member["state"]) == ("research", "alive")
     assert laptop("status", "--json").json["peer"].partition("@")[0] == "kay"
     laptop("send", "research", "What does Birch charge?")

@@ -131,7 +131,7 @@ def test_send_json_reports_queued_when_shared_folder_is_missing(peer: PeerCli) -
 def test_peers_and_quarantine_json_match_contract(peer: PeerCli) -> None:
     members = peer("member", "list", "--as", "core", "--json").json
     assert matches_shape(members, [MEMBER]), members
-    assert [row["name"] for row in members] == ["librarian", "scout"]
+    assert [row["name"] for row in members] == ["librarian", "scout", "core"]
     peer("send", "--as", "scout", "core", "hello")
     for page in (peer.share / "peers" / "core" / "inbox").glob("scout.*"):
         page.write_bytes(b"nonsense")

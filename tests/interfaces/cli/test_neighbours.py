@@ -74,7 +74,7 @@ def test_tick_of_unadmitted_peer_pauses_with_exit_6(peer: PeerCli) -> None:
     )
     assert "peer member admit newcomer" in peer("status", "--as", "newcomer").stdout
     rows = peer("member", "list", "--as", "newcomer", "--json").json
-    assert [(row["state"], row["last_seen_s"]) for row in rows] == [("unknown", None)] * 3
+    assert [(row["state"], row["last_seen_s"]) for row in rows[:-1]] == [("unknown", None)] * 3
     assert "never" in peer("member", "list", "--as", "newcomer").stdout
 
 
@@ -84,7 +84,9 @@ def test_peers_and_status_show_healthy_network(peer: PeerCli) -> None:
     assert [(row["name"], row["state"]) for row in rows] == [
         ("librarian", "alive"),
         ("scout", "alive"),
+        ("core", "alive"),
     ]
+    assert [row["is_local"] for row in rows] == [False, False, True]
     assert all(row.keys() >= PEER and row["reputation"] == 0.5 for row in rows)
     assert "librarian" in peer("member", "list", "--as", "core").stdout
     status = peer("status", "--as", "core", "--json").json

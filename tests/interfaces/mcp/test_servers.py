@@ -18,7 +18,7 @@ from soma_protocol.errors import UsageError
 from tests.support.turns import Team
 
 TURN_TOOLS = """
-    send_message read_message read_document reply share_insight recall rate_insight raise_alert
+    send_message read_message read_document reply share_insight recall team rate_insight raise_alert
     add_routine remove_routine propose_change requests finish
 """
 

@@ -602,7 +602,7 @@ def test_network_page_lists_an_invitation_while_it_is_open(cli: PeerCli, kay: We
 
 @pytest.mark.costly
 def test_removed_member_is_not_counted_as_offline(cli: PeerCli, kay: WebClient) -> None:
-    count = len(cli("member", "list", "--as", "kay", "--json").json)
+    count = len(cli("member", "list", "--as", "kay", "--json").json) - 1
     cli("member", "revoke", "scout")
     cli("tick", "--as", "kay")
     page = kay.get("/network")

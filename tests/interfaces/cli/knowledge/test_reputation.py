@@ -59,7 +59,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
     assert "0.67" in scout_output
     assert peer("member", "reputation", "core", "--as", "scout", "--json").json["evidence"] == []
     peer("member", "reputation", "nobody", "--as", "core", code=3)
-    (row, _) = peer("member", "list", "--as", "core", "--json").json
+    (row, *_) = peer("member", "list", "--as", "core", "--json").json
     assert (row["name"], row["reputation"]) == ("librarian", 0.667)
     assert "0.67" in peer("member", "list", "--as", "core").stdout
 
