@@ -95,8 +95,8 @@ def summarize(result: SimulationResult) -> dict[str, str]:
             if (entry.turns, entry.messages) == (busiest.turns, busiest.messages)
         ]
         shown = ", ".join(names[:_MAX_NAMED_AGENTS])
-        if omitted := len(names[_MAX_NAMED_AGENTS:]):
-            shown += f" and {omitted} more"
+        if unnamed_count := len(names[_MAX_NAMED_AGENTS:]):
+            shown += f" and {unnamed_count} more"
         figures["busiest"] = f"{shown}: {turns}, {sent} sent{' each' * (len(names) > 1)}"
     if result.messages:
         figures["messages"] = f"{len(result.messages)} sent"
