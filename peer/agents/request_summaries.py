@@ -266,7 +266,8 @@ def summarize_assignment(viewer: LocalPeer, assignment: Assignment) -> RequestSu
     reason, since = assignment.reason, format_time(assignment.updated_at)
     waits: tuple[Wait, ...] = ()
     if assignment.state == "blocked":
-        reason, waits = "", (Wait("request", assignment.after, since, "another request"),)
+        reason, ids = "", assignment.awaited_ids
+        waits = tuple(Wait("request", each, since, f"request {each[:8]}") for each in ids)
     elif assignment.state == "assigned" and get_authorization(viewer).get_host(name):
         state, reason = "queued", reason or f"it has gone to {name}, which has not finished it"
     elif assignment.state == "assigned":

@@ -107,7 +107,7 @@ class _Operations(Protocol):
         kind: Kind = ...,
         topics: Iterable[str] = ...,
         goal: str = ...,
-        after: str | None = ...,
+        after: Sequence[str] = ...,
         is_offer: bool = ...,
         attach: Sequence[str],
     ) -> Sent: ...
@@ -151,6 +151,7 @@ class Turn[PeerT]:
         now: The time at which the turn began.
         messages: The new messages: any question, then the others, oldest first.
         open_questions: In a continuation, the original question.
+        earlier_answers: The answers for which the request has waited, with their files.
         briefing: All data of the turn, such as its `causes`, `goals`, `team` and `insights`.
         prompt: The briefing as text for a model.
         matches: The insights that resemble each question to all of this turn, by its id.
@@ -171,6 +172,7 @@ class Turn[PeerT]:
         self.now = datetime.fromisoformat(briefing.now)
         self.messages = briefing.messages
         self.open_questions = briefing.open_questions
+        self.earlier_answers = briefing.earlier_answers
         self.briefing = briefing
         self.prompt = prompt
         self.matches: dict[str, Sequence[InsightMatch]] = {}
@@ -194,7 +196,7 @@ class Turn[PeerT]:
         attachments: _Paths = (),
         topics: Iterable[str] = (),
         goal: str = "",
-        after: str | None = None,
+        after: str | Sequence[str] | None = None,
         is_offer: bool = False,
     ) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
@@ -203,8 +205,9 @@ class Turn[PeerT]:
         answer is this id. `attachments` is as in `send`. A question to `all` can have `topics`, and
         every member can read it. `matches` then has the insights that resemble it.
 
-        A squad's name asks one of its members. A question waits until the one with the id `after`
-        is done. One that `is_offer` goes to the first of a squad, or of all, that claims it. It
+        A squad's name asks one of its members. A question waits for the one or several with the
+        ids in `after`, and gets their answers. One that `is_offer` goes to the first of a squad, or
+        of all, that claims it. It
         serves the charter's goal with the id `goal`, or else that of the turn's request.
         """
         paths = self._locate_files(attachments)
@@ -218,7 +221,7 @@ class Turn[PeerT]:
             kind="question",
             topics=topics if to == "all" else (),
             goal=goal,
-            after=after,
+            after=[after] if after and isinstance(after, str) else after or (),
             is_offer=is_offer,
             attach=paths,
         )

@@ -4,8 +4,8 @@ A decision has three steps:
 
 1. `Classifier.classify` maps an author to a `Party`, from the roster and the mute list.
 2. The parties of some content are the union of the parties of everyone who influenced it: a
-   message's author and asker, an insight's author and contributors, a task's submitter, workers and
-   forge, and a problem's author.
+   message's author, asker and sources, an insight's author and contributors, a task's submitter,
+   workers and forge, and a problem's author.
 3. `decide` looks up the `Action` in `TABLE`, and returns the strictest verdict of those parties.
 
 Content stores its authors and not their parties. It is classified whenever it is read, so muting a
@@ -47,7 +47,7 @@ from peer.home.agent_facts import (
 from peer.home.effective_documents import find_kept_until
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
-from peer.home.storage.mail.messages import INTERNAL
+from peer.home.storage.mail.messages import INTERNAL, SOURCE_MARK
 from peer.home.storage.paths import read_identity
 from peer.trust.governance.authorization import get_authorization, get_policy_for
 from peer.trust.governance.home_peers import find_home_peers
@@ -62,6 +62,7 @@ from soma_protocol.remote_text import RemoteText
 if TYPE_CHECKING:
     from peer.home.storage.mail.messages import Signer, StoredMessage
     from peer.home.storage.nodes import KnowledgeNode
+    from peer.home.text import Row
     from peer.trust.senders import SenderFilter
 
 WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
@@ -494,6 +495,17 @@ class Classifier:
         """Return whether an author is the local user, or one of their machines or agents."""
         return self.classify(author) in OWN_PEERS
 
+    def belongs_to_user_of(self, name: str, other: str) -> bool:
+        """Return whether each user of a peer is also a user of another peer."""
+        return {*self.list_users(name)} <= {*self.list_users(other)}
+
+    def classify_source(self, source: Row) -> Party:
+        """Return the party of the reply that a note passes on, as `classify_sender` would."""
+        party = self.classify(source["author"], source["key"])
+        if not (person := source.get("from_person")):
+            return party
+        return Party.PERSON if party in OWNERS and person in self._people else Party.UNKNOWN
+
     def is_agent(self, author: str) -> bool:
         """Return whether an author is a hosted agent of this cluster, with any owner."""
         member = self._find_member(author)
@@ -710,12 +722,26 @@ def find_allowed_ids(
             parties.append(Party.GUEST)
         return parties
 
-    return {
-        message.id
-        for message in messages
-        if is_allowed(action, list_parties(message))
-        if is_accepted or classifier.accepts(message.author, item_id=message.id)
-    }
+    def is_permitted(message: ReceivedMessage) -> bool:
+        sources = list_sources(peer, message)
+        parties = [*list_parties(message), *(classifier.classify_source(row) for _, row in sources)]
+        texts = [(message.id, message.author), *((id, row["author"]) for id, row in sources)]
+        return is_allowed(action, parties) and (
+            is_accepted or all(classifier.accepts(author, item_id=id) for id, author in texts)
+        )
+
+    return {message.id for message in messages if is_permitted(message)}
+
+
+def list_sources(peer: LocalPeer, message: ReceivedMessage) -> list[tuple[str, Row]]:
+    """Return the id and the `source` of each note that a message is, or that comes with it."""
+    notes: Iterable[StoredMessage] = ()
+    if message.kind == "question":
+        notes = peer.home.messages.list_passed(message.id)
+    elif message.kind == "note" and SOURCE_MARK in getattr(message, "data", SOURCE_MARK):
+        notes = peer.home.messages.get_many([message.id]).values()
+    bodies = [(note.id, canonical.decode(note.data)["body"]) for note in notes]
+    return [(note_id, body["source"]) for note_id, body in bodies if body.get("source")]
 
 
 def explain_refusal(peer: LocalPeer, message: ReceivedMessage) -> Literal["charter", "untrusted"]:

@@ -46,7 +46,10 @@ def _has_marked_item(peer: LocalPeer, classifier: Classifier) -> bool:
             "SELECT 1 FROM node WHERE author = ?1 AND audience <> 'all' AND instr(data, ?2)"
             " UNION ALL SELECT 1 FROM turn_cause CROSS JOIN item ON item.id = subject"
             " WHERE turn_cause.state NOT IN ('handled', 'dropped') AND author = ?1"
-            " AND instr(data, ?2) LIMIT 1",
+            " AND instr(data, ?2) UNION ALL SELECT 1 FROM turn_cause CROSS JOIN item"
+            " ON thread = subject AND thread <> id"
+            " WHERE turn_cause.state NOT IN ('handled', 'dropped') AND instr(data, ?2)"
+            " AND json_extract(CAST(data AS TEXT), '$.body.source.author') = ?1 LIMIT 1",
             address,
             _MARK,
         )

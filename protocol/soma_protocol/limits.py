@@ -37,6 +37,8 @@ receipt_ranges_max = 64
 blob_bytes_max = (64 * 1024 + 16) * 1024  # One encrypted file, with 64 MiB of content.
 attachments_max = 16  # Per item.
 reported_calls_max = 50  # Per item.
+dependencies_max = 16  # Per question.
+passed_replies_max = 100  # The messages of the answers that one question has waited for.
 
 # Messages.
 item_id_chars = 26

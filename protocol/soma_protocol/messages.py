@@ -48,6 +48,8 @@ Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
 ApprovalId = Annotated[str, Matches(r"[a-z2-7]{8}", 8)]
 FieldNames = Annotated[tuple[Text, ...], AtMost(limits.approval_fields_max)]
 InsightIds = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
+RequestIds = Annotated[tuple[ItemId, ...], AtMost(limits.dependencies_max)]
+DataDigest = Annotated[str, Matches(r"[0-9a-f]+", 64)]
 # A relative path with slashes. No component consists of dots or starts with a tilde.
 _COMPONENT = r"\.*[^.~/\\:\x00-\x1f\x7f][^/\\:\x00-\x1f\x7f]*"
 SOURCE_PATH_PATTERN = rf"{_COMPONENT}(?:/{_COMPONENT})*"
@@ -62,18 +64,44 @@ class Body(Protocol):
 
 
 @record(kw_only=True)
+class Source:
+    """The reply that a note passes on, as the note's author claims. The rest is from its head.
+
+    Attributes:
+        request: The id of the request that it answers.
+        id: Its id.
+        key: The key that has signed it.
+        count: The number of such notes that the author sends in this thread.
+    """
+
+    request: ItemId
+    id: ItemId
+    key: Key
+    count: Count = 1
+    author: AddressText
+    at: Millis
+    from_person: PeerName | None = None
+    is_unconfined: bool | None = None
+    private_data: DataDigest | None = None
+    origin: ItemId | None = None
+    is_confined: bool | None = None
+
+
+@record(kw_only=True)
 class Note:
     """The body of a plain text message that needs no reply and triggers no action.
 
     Attributes:
         routine: The name of the author's routine or reminder of which it is the report.
         is_cancellation: Whether it only says that its author's owner has cancelled a request.
+        source: The reply whose files it has, and whose text follows its first line.
     """
 
     kind: ClassVar[str] = "note"
     text: Text
     routine: Line | None = None
     is_cancellation: bool | None = None
+    source: Source | None = None
 
 
 @record(kw_only=True)
@@ -93,6 +121,7 @@ class Question:
         goal: The id of the charter's goal that it serves.
         parent: The id of the author's request for which it is asked.
         quote: A passage to which the text refers. It lacks the author's authority (PHONE-9).
+        after: The requests whose answers its author passes on, in notes that have it as `thread`.
     """
 
     kind: ClassVar[str] = "question"
@@ -108,6 +137,7 @@ class Question:
     goal: Word | None = None
     parent: ItemId | None = None
     quote: Text | None = None
+    after: RequestIds | None = None
 
 
 @record(kw_only=True)
@@ -571,7 +601,7 @@ class Listing:
         request: The question's id.
         target: The name of a squad, `all`, or the full address of one peer.
         text: The start of the question.
-        after: The id of the request that must be done first.
+        waits_for: The ids of the requests that must be answered first, and are not yet.
         assignee: The peer that has the question.
         reason: Why it is queued, stalled or has failed.
     """
@@ -584,13 +614,25 @@ class Listing:
     priority: Annotated[int, Between(0, 4)] = 2
     goal: Word | None = None
     parent: ItemId | None = None
-    after: ItemId | None = None
+    waits_for: RequestIds = ()
     assignee: AddressText | None = None
     reason: Line = ""
 
 
 SignalStep = Literal[
-    "take", "watch", "recall", "done", "failed", "retried", "cancelled", "returned", "kept"
+    "take",
+    "watch",
+    "recall",
+    "done",
+    "failed",
+    "retried",
+    "cancelled",
+    "returned",
+    "kept",
+    "await",
+    "answered",
+    "unanswered",
+    "withheld",
 ]
 
 
@@ -601,12 +643,15 @@ class Signal:
     Attributes:
         step: `take` claims an offer. `watch` asks for the reports `failed` and `retried`, and at
             last `done` or `cancelled`. `recall` asks an agent to cancel the request unless it has
-            made a change, and is answered by `returned` or `kept`.
+            made a change, and is answered by `returned` or `kept`. `await` is like `watch`, but
+            instead of `done` it gets `answered`, `unanswered` or `withheld`.
+        replies: With `answered`, the ids of the author's messages that have the answer.
     """
 
     kind: ClassVar[str] = "signal"
     request: ItemId
     step: SignalStep
+    replies: Annotated[tuple[ItemId, ...], AtMost(limits.passed_replies_max)] | None = None
 
 
 @record(kw_only=True)
@@ -787,7 +832,7 @@ class ItemHead:
     is_interim: bool | None = None
     is_in_doubt: bool | None = None
     is_unconfined: bool | None = None
-    private_data: Annotated[str, Matches(r"[0-9a-f]+", 64)] | None = None
+    private_data: DataDigest | None = None
     is_exported: bool | None = None
     actions: ActionList | None = None
     from_person: PeerName | None = None

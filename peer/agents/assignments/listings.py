@@ -7,7 +7,7 @@ listing starts no turn, and only its requester can change it.
 
 from __future__ import annotations
 
-from peer.bus.mail.assignments import Assignment, AssignmentStore, is_offered_here
+from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency, is_offered_here
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
@@ -67,7 +67,7 @@ def send_listings(peer: LocalPeer, assignment: Assignment, *, is_changed: bool) 
         priority=assignment.priority,
         goal=assignment.goal or None,
         parent=assignment.parent or None,
-        after=assignment.after or None,
+        waits_for=assignment.awaited_ids,
         assignee=assignment.assignee or None,
         reason=assignment.reason,
     )
@@ -97,7 +97,7 @@ def store_listing(peer: LocalPeer, requester: str, listing: Listing) -> None:
             listing.priority,
             listing.goal or "",
             listing.parent or "",
-            listing.after or "",
+            tuple(map(Dependency, listing.waits_for)),
             assignee=listing.assignee or "",
             reason=listing.reason,
             is_claimed=bool(earlier and earlier.is_claimed and listing.state == "offered"),

@@ -2,7 +2,7 @@
 
 Only the requester's machine changes an assignment, so no lock in the shared folder is needed.
 
-    blocked    It waits until another request is done.
+    blocked    It waits for the answers to other requests.
     queued     It waits for a live member.
     offered    It waits for the first claim.
     assigned   One peer has it, and reports when it is done, has failed or is cancelled.
@@ -20,23 +20,24 @@ import json
 from collections import Counter
 from collections.abc import Callable, Mapping
 
+from peer.agents.assignments import answers, dependencies
 from peer.agents.assignments.listings import (
     list_addressees,
     list_claimants,
     queue_automatic,
     send_listings,
 )
-from peer.agents.assignments.reports import find_final_state, find_unsent_state, is_answered
 from peer.agents.peers import find_owner
+from peer.agents.turns.earlier_answers import list_passed
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
 from peer.bus.health.liveness import evaluate_liveness
 from peer.bus.mail.assignments import (
-    FINISHED_STATES,
     UNASSIGNED,
     Assignment,
     AssignmentStore,
+    Dependency,
     get_target_address,
 )
 from peer.bus.mail.sender import find_message
@@ -70,7 +71,7 @@ def advance_assignments(peer: LocalPeer) -> None:
         advance(peer, assignment.id)
     # A dependent may have come before its dependency, and a failure spreads in the order of age.
     for assignment in own:
-        if assignment.state == "blocked":
+        if assignment.after and not assignment.assignee:
             advance(peer, assignment.id)
     store.prune(peer.clock.wall_ms() - KEPT_DAYS * DAY_MS)
 
@@ -84,6 +85,17 @@ def advance(peer: LocalPeer, request_id: str) -> None:
         withdraw(peer, request_id)
     elif not stored.is_finished:
         save(peer, stored, stored)
+    elif not stored.assignee and dependencies.explain_failure(stored):
+        save(peer, stored, _follow_retries(peer, stored))
+
+
+def _follow_retries(peer: LocalPeer, assignment: Assignment) -> Assignment:
+    """Let a question that has failed with a dependency wait again, once none has failed."""
+    assignment = dependencies.follow_dependencies(peer, assignment)
+    if reason := dependencies.explain_failure(assignment):
+        return assignment._replace(reason=reason)
+    _restart_wait(peer, assignment.id)
+    return assignment._replace(state="blocked")
 
 
 def _is_abandoned(peer: LocalPeer, assignment: Assignment) -> bool:
@@ -120,26 +132,31 @@ def _check_question(peer: LocalPeer, assignment: Assignment) -> Assignment | Non
         peer.home[AssignmentStore].readdress(assignment.id, audience, UNASSIGNED)
         reason = "the charter or a steward has refused its question"
         return assignment._replace(state="failed", assignee="", reason=reason)
+    notes = list_passed(peer, question) if question and assignment.after else []
+    if any(
+        note.audience == assignment.assignee and note.state in ("dropped", "expired")
+        for note, _ in notes
+    ):  # The assignee cannot have begun without it.
+        audience = get_target_address(peer, assignment.target)
+        peer.home[AssignmentStore].readdress(assignment.id, audience, UNASSIGNED)
+        reason = "an earlier answer was refused by a steward, or has expired"
+        return assignment._replace(state="failed", assignee="", reason=reason)
     return None
 
 
-def _await_dependency(peer: LocalPeer, assignment: Assignment) -> Assignment:
-    dependency = f"request {assignment.after[:8]}"
-    state = assignment.after_state
-    if assignment.after_peer == peer.address:
-        state = find_final_state(peer, assignment.after) or ""
-    elif not state and (unsent := find_unsent_state(peer, assignment.after)):
-        state = unsent  # Its agent will never have anything to report.
-    elif not state and has_left(peer, assignment.after_peer):
-        name = peer.short_name(assignment.after_peer)
-        return assignment._replace(state="failed", reason=f"{name} has left with {dependency}")
-    if not state:
-        assignment = assignment._replace(reason=f"it starts when {dependency} is done")
-        return _watch(peer, assignment, assignment.after_peer, assignment.after)
-    if state == "done":
-        return assignment._replace(state="queued", after_state=state, watched="", reason="")
-    outcome = "has failed" if state == "failed" else "was cancelled"
-    return assignment._replace(state="failed", after_state=state, reason=f"{dependency} {outcome}")
+def _await_dependencies(peer: LocalPeer, assignment: Assignment) -> Assignment:
+    assignment = dependencies.follow_dependencies(peer, assignment)
+    if reason := dependencies.explain_failure(assignment):
+        return assignment._replace(state="failed", reason=reason)
+    if ids := assignment.awaited_ids:
+        names = " and ".join(f"request {each[:8]}" for each in ids)
+        return assignment._replace(reason=f"it waits for the answer to {names}")
+    return assignment._replace(state="queued", reason="")
+
+
+def _may_read_answers(peer: LocalPeer, assignment: Assignment, address: str) -> bool:
+    replies = dependencies.load_replies(peer, assignment) or []
+    return not answers.explain_refusal(peer, replies, address)
 
 
 def _watch(peer: LocalPeer, assignment: Assignment, address: str, request_id: str) -> Assignment:
@@ -163,6 +180,7 @@ def _choose_member(peer: LocalPeer, assignment: Assignment) -> Assignment:
     if assignment.is_offer:
         return assignment._replace(state="offered")
     if members := _rank_live_members(peer, assignment):
+        members.sort(key=lambda address: not _may_read_answers(peer, assignment, address))
         return assign(peer, assignment, members[0])._replace(is_movable=_is_agent(peer, members[0]))
     other = "other " if assignment.tried else ""
     reason = f"no {other}member of {assignment.target} is live, trusted and not paused"
@@ -237,6 +255,13 @@ def _get_liveness(peer: LocalPeer, address: str) -> str:
 
 def assign(peer: LocalPeer, assignment: Assignment, address: str) -> Assignment:
     """Queue the question for the peer with a full address, and return the changed assignment."""
+    if (replies := dependencies.load_replies(peer, assignment)) is None:
+        return assignment._replace(state="blocked")
+    if reason := answers.explain_refusal(peer, replies, address) or answers.explain_flaw(
+        peer, replies
+    ):
+        return assignment._replace(state="failed", reason=reason)
+    answers.pass_on(peer, replies, address, assignment.id)
     message = peer.home.messages.get(assignment.id)
     peer.home[AssignmentStore].readdress(assignment.id, address, "waiting")
     ingest_knowledge(peer, load_stored_item(message.data, understood=True), address)
@@ -258,7 +283,8 @@ def _restart_wait(peer: LocalPeer, question_id: str) -> None:
 
 def _follow_assignee(peer: LocalPeer, assignment: Assignment) -> Assignment:
     address = assignment.assignee
-    if not _is_agent(peer, address) and is_answered(peer, assignment.id):
+    question = None if _is_agent(peer, address) else find_message(peer, assignment.id)
+    if question and answers.list_received_answer(peer, question):
         return assignment._replace(state="done", reason="")
     name = peer.short_name(address)
     if has_left(peer, address):
@@ -282,7 +308,7 @@ def _may_recall(peer: LocalPeer, assignment: Assignment) -> bool:
 
 
 _STEPS: Mapping[str, Callable[[LocalPeer, Assignment], Assignment]] = {
-    "blocked": _await_dependency,
+    "blocked": _await_dependencies,
     "queued": _choose_member,
     "offered": _await_claim,
     "assigned": _follow_assignee,
@@ -294,13 +320,16 @@ def apply_report(peer: LocalPeer, author: str, report: Signal) -> None:
     """Apply what the peer with a full address reports about a request that it was asked about."""
     store = peer.home[AssignmentStore]
     for stored in store.list_unsettled():
-        if stored.requester != peer.address or _is_abandoned(peer, stored):
+        is_named = report.request in (stored.id, *(each.id for each in stored.after))
+        if not is_named or stored.requester != peer.address or _is_abandoned(peer, stored):
             continue
-        is_awaited = (stored.after, stored.after_peer) == (report.request, author)
         if (stored.id, stored.assignee) == (report.request, author):
             save(peer, stored, _follow_report(peer, stored, report.step))
-        elif is_awaited and stored.state == "blocked" and report.step in FINISHED_STATES:
-            save(peer, stored, stored._replace(after_state=report.step))
+        elif not stored.assignee and (
+            stored.state == "blocked" or dependencies.explain_failure(stored)
+        ):
+            store.save(dependencies.apply_report(stored, author, report))
+            advance(peer, stored.id)
 
 
 def _follow_report(peer: LocalPeer, assignment: Assignment, step: SignalStep) -> Assignment:
@@ -333,7 +362,8 @@ def confirm_claim(peer: LocalPeer, claimant: str, request_id: str) -> None:
     stored = peer.home[AssignmentStore].find(request_id)
     if stored is None or stored.requester != peer.address or stored.assignee == claimant:
         return
-    if stored.state == "offered" and claimant in list_claimants(peer, stored):
+    is_eligible = stored.state == "offered" and claimant in list_claimants(peer, stored)
+    if is_eligible and _may_read_answers(peer, stored, claimant):
         save(peer, stored, assign(peer, stored, claimant))
     elif claimant in stored.listed_to.split():
         reason = "it is no longer offered to you"
@@ -387,11 +417,11 @@ def withdraw(peer: LocalPeer, request_id: str) -> None:
 
 def _retry(peer: LocalPeer, stored: Assignment) -> Assignment:
     """Start again with a failed assignment of the local peer that has no assignee."""
-    is_blocked = stored.after and stored.after_state != "done"
     changed = stored._replace(state="queued", reason="", watched="", epoch=peer.home.state.epoch)
     _restart_wait(peer, stored.id)
-    if is_blocked:
-        changed = changed._replace(state="blocked", after_state="")
+    if stored.after:
+        after = tuple(Dependency(each.id, each.agent) for each in stored.after)
+        changed = changed._replace(state="blocked", after=after)
     return save(peer, stored, changed)
 
 

@@ -16,6 +16,7 @@ from peer.agents.briefing.background import remove_background
 from peer.agents.briefing.confinement import confine_briefing
 from peer.agents.briefing.mail import describe_mail, find_sent_mail, list_mail_history
 from peer.agents.briefing.models import (
+    EarlierAnswer,
     HeldCall,
     JournalTurn,
     PastTurn,
@@ -42,7 +43,7 @@ from peer.agents.routines.runs import unpack_event
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots.changes import list_file_notices
-from peer.agents.turns import causes
+from peer.agents.turns import causes, earlier_answers
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
@@ -136,6 +137,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         causes=_list_causes(peer, turn, continued),
         messages=messages,
         open_questions=tuple(message for message in continued if message.kind == "question"),
+        earlier_answers=_load_earlier_answers(peer, turn, inputs),
         reader=peer.short_name(reader.recipient) if reader else "",
         audience=name_insight_readers(peer, is_exported=config.exports_insights),
         journal=journal,
@@ -493,6 +495,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
     messages += _load_expert_answers(peer, given)
     for message in sorted(stored, key=lambda entry: entry.row_id):
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
+        thread = [entry for entry in thread if not earlier_answers.get_source(entry)]
         fields = canonical.decode(message.data)
         earlier = [
             entry for entry in thread if entry.id not in shown_ids and entry.row_id < message.row_id
@@ -523,6 +526,30 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
             )
         )
     return tuple(messages)
+
+
+def _load_earlier_answers(peer: LocalPeer, turn: TurnRecord, inputs: str) -> list[EarlierAnswer]:
+    rows = []
+    for cause in peer.home[TurnStore].list_request_causes(turn.request_id):
+        question = causes.find_cause_message(peer, cause) if cause.journal_id else None
+        passed = earlier_answers.list_passed(peer, question) if question else []
+        order = (
+            canonical.decode(question.data)["body"].get("after", []) if question and passed else []
+        )
+        passed.sort(key=lambda pair: ([*order, pair[1].request].index(pair[1].request), pair[1].at))
+        for note, source in passed:
+            if _keep_trusted(peer, [note]) and not peer.home[TurnStore].is_withheld(cause.subject):
+                paths = _save_files(peer, note, inputs) if causes.list_file_names(note) else []
+                rows.append(
+                    EarlierAnswer(
+                        id=note.id,
+                        request=source.request,
+                        sender=earlier_answers.name_author(peer, source),
+                        text=earlier_answers.remove_heading(note) + _NO_FILES * (paths is None),
+                        attachments=paths or [],
+                    )
+                )
+    return rows
 
 
 def _keep_in_sight(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[StoredMessage]:

@@ -31,6 +31,7 @@ def confine_briefing(briefing: TurnBriefing, sight: Sight) -> TurnBriefing:
         ],
         messages=briefing.messages,
         open_questions=briefing.open_questions,
+        earlier_answers=briefing.earlier_answers,
         mail_history=briefing.mail_history,
         reader=briefing.reader,
         audience=briefing.audience,

@@ -133,6 +133,24 @@ class TurnMessage(JsonModel):
         return cls(sender=fields.pop("from"), **fields)
 
 
+class EarlierAnswer(TypedRow):
+    """A message of an answer for which the turn's request has waited. It is only data.
+
+    Attributes:
+        id: Its id here, for `Turn.read`.
+        request: The id of the earlier request.
+        sender: The name of its author, according to the requester.
+        text: Its complete text.
+        attachments: The paths of its files.
+    """
+
+    id: str
+    request: str
+    sender: str
+    text: str
+    attachments: Sequence[str]
+
+
 class TurnCause(TypedRow):
     """A reason for a turn. The optional fields are those of a routine's run.
 
@@ -382,6 +400,7 @@ class TurnBriefing(JsonModel):
         causes: The reasons for the turn.
         messages: The new messages: any question, then the others, oldest first. In a continuation,
             these are the answers.
+        earlier_answers: The answers for which the request has waited, in the order of `after`.
         open_questions: In a continuation, the original question.
         reader: The name of the peer that gets the final text, or "" if that is only logged.
         audience: A phrase that names the readers of its insights, unless they have the topic
@@ -439,6 +458,7 @@ class TurnBriefing(JsonModel):
     held_calls: Sequence[HeldCall] = ()
     mail_history: Sequence[QuotedMessage] = ()
     last_report: TurnMemory | None = None
+    earlier_answers: Sequence[EarlierAnswer] = ()
 
     @property
     def is_restricted(self) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
+from peer.agents.briefing import earlier_answers
 from peer.agents.briefing.commands import format_command_hints
 from peer.agents.briefing.history import (
     format_journal_turns,
@@ -184,7 +185,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
         for name, rows in optional.items()
     }
     frame = replace(briefing, messages=(), checklist="", causes=(), journal=(), memories=())
-    frame = replace(frame, last_report=None)
+    frame = replace(frame, last_report=None, earlier_answers=())
     frame = replace(frame, mail_history=(), recent_turns=list_other_turns(briefing))
     excess_bytes = len(format_briefing(peer, frame).encode()) - MAX_BRIEFING_BYTES
     dropped: dict[str, list[Row]] = {}
@@ -256,6 +257,11 @@ def format_briefing(
         ("recent_turns", "Your last turns, which are over", format_recent_turns(peer, briefing)),
         ("file_notices", "Changes to your files", map(_format_file_notice, briefing.file_notices)),
         ("mail_history", _MAIL_TITLE, map(_format_earlier_mail, briefing.mail_history)),
+        (
+            "earlier_answers",
+            earlier_answers.TITLE,
+            earlier_answers.format_earlier_answers(briefing, has_tools=bool(config.engines)),
+        ),
         ("inputs", "The request that you are continuing", _format_requests(peer, briefing)),
         ("journal", _JOURNAL_TITLE, format_journal_turns(peer, briefing)),
         ("task", "Your task", [_describe_task(peer, briefing, config)]),

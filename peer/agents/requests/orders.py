@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Literal, NamedTuple
 
+from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.steps import control_assignment
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.request_summaries import RequestSummary
@@ -155,6 +156,8 @@ def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderA
 def _ask_again(agent: LocalPeer, request: RequestSummary) -> Order:
     """Retry a child with a reply, for which the turn's request waits as for any question."""
     name, has_failed = f"request {request.id[:8]}", request.state == "failed"
+    if request.state == "done" and (question := find_message(agent, request.id)):
+        has_failed = question.kind == Question.kind and not list_received_answer(agent, question)
     if has_failed:
         _send_reply(agent, request, "Try this again.")
     outcome = "queued again" if has_failed else f"{request.state}, so it is not retried"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.agents.assignments.listings import store_listing
-from peer.agents.assignments.reports import send_reports
+from peer.agents.assignments.reports import send_reports, store_watcher
 from peer.agents.assignments.steps import (
     advance_assignments,
     apply_report,
@@ -24,6 +24,7 @@ from peer.trust.policy import Action, find_allowed_ids, is_from_owner
 from soma_protocol.messages import Control, Item, Listing, Signal
 
 MAX_WATCHERS = 10_000
+_WATCHES = ("watch", "recall", "await")
 
 
 def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
@@ -41,20 +42,18 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
     assert isinstance(body, Signal)
     if body.step == "take":
         confirm_claim(peer, author, body.request)
-    elif body.step not in ("watch", "recall"):
+    elif body.step not in _WATCHES:
         apply_report(peer, author, body)
     elif len(peer.home.state.list_suffixes(state_keys.WATCHER)) >= MAX_WATCHERS:
         return f"message {item.id[:8]} is refused: too many requests are being watched"
     elif is_agent_home(peer.home):
-        key = state_keys.WATCHER[f"{body.request} {author}"]
-        if peer.home.state.get(key) != "recall":  # Its answer also serves a watch.
-            peer.home.state.put(key, body.step)
+        store_watcher(peer, author, body)
     return None
 
 
 def _is_muted_requesters_watch(peer: LocalPeer, message: StoredMessage, body: object) -> bool:
     """Return whether a muted member asks for the end of its own request (CAUSE-25)."""
-    if not (isinstance(body, Signal) and body.step in ("watch", "recall")):
+    if not (isinstance(body, Signal) and body.step in _WATCHES):
         return False
     request = peer.home[TurnStore].find_request(body.request)
     is_own = request is None or request.requester == message.author

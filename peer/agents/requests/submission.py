@@ -1,4 +1,4 @@
-"""Submit a question for a squad, as an offer, or after another request, and claim an offer."""
+"""Submit a question for a squad, as an offer, or after other requests, and claim an offer."""
 
 from __future__ import annotations
 
@@ -6,36 +6,48 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Literal
 
+from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.assignments.steps import advance
 from peer.agents.requests.board import find_holder, find_request
-from peer.agents.turns.outcomes import is_asking_agent
+from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.pending import send_messages
-from peer.bus.mail.assignments import Assignment, AssignmentStore, Terms, is_offered_here
+from peer.bus.mail.access import may_read
+from peer.bus.mail.assignments import (
+    Assignment,
+    AssignmentStore,
+    Dependency,
+    Terms,
+    is_offered_here,
+)
 from peer.bus.mail.duplicates import get_delivery_state
 from peer.bus.mail.recipients import resolve_recipient
 from peer.bus.mail.send import Sent, check_may_send
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_squad_address
 from peer.trust.policy import Action, allows
-from soma_protocol.errors import NotFoundError, ShareError, SomaError, UsageError
+from soma_protocol import limits
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 from soma_protocol.messages import Question, Signal
 from soma_protocol.page import ALL
 from soma_protocol.records import record, replace
 
 
-def build_terms(peer: LocalPeer, names: Sequence[str], after: str, *, is_offer: bool) -> Terms:
+def build_terms(
+    peer: LocalPeer, names: Sequence[str], after: Sequence[str], *, is_offer: bool
+) -> Terms:
     """Validate the recipient and the conditions of a question.
 
     Args:
         peer: The requester.
         names: The recipients, of which there must be one.
-        after: The start of the id of the request that must be done first, or "".
+        after: The start of the id of each request that must be answered first.
         is_offer: Whether it goes to the first member that claims it.
 
     Raises:
@@ -53,47 +65,68 @@ def build_terms(peer: LocalPeer, names: Sequence[str], after: str, *, is_offer: 
         target = resolve_recipient(peer, get_authorization(peer), target)
         if is_offer:
             raise UsageError("only a squad or all can get an offer", "name one, or remove --open")
-    after_id, after_peer = _find_dependency(peer, after) if after else ("", "")
-    if after_peer not in ("", peer.address) and not allows(peer, Action.WAKE, after_peer):
-        name = peer.short_name(after_peer)
-        raise UsageError(f"{name} is not trusted, so it will not report on request {after_id[:8]}")
-    return Terms(target, after_id, after_peer, is_offer)
+        if after and not allows(peer, Action.WAKE, target):
+            raise UsageError(
+                f"{names[0]} is not trusted, so it may not read the earlier answers",
+                "wait for them, and send what it needs yourself",
+            )
+    if len({*after}) > limits.dependencies_max:
+        raise UsageError(
+            f"a question can wait for at most {limits.dependencies_max} requests",
+            "let another question sum some of them up, and wait for that one",
+        )
+    dependencies = dict.fromkeys(_find_dependency(peer, prefix) for prefix in after)
+    return Terms(target, tuple(dependencies), is_offer)
 
 
-def _find_dependency(peer: LocalPeer, prefix: str) -> tuple[str, str]:
-    """Return a request's full id, and the full address of the peer that knows its state."""
-    question = None
+def _find_dependency(peer: LocalPeer, prefix: str) -> Dependency:
+    """Return a request that the caller may wait for, and whose answer it may pass on."""
+    question, sight = None, load_callers_sight(peer) if is_agent_home(peer.home) else None
     with suppress(NotFoundError):
         question = find_message(peer, peer.home.messages.get(prefix).id)
-    if question and question.is_local and question.kind == Question.kind:
-        _refuse_ancestor(peer, question.id)
-        assignment = peer.home[AssignmentStore].find(question.id)
-        # Only its agent knows whether a reply has reopened a request that was done.
-        is_followed = assignment is not None and assignment.state != "done"
-        is_for_agent = is_asking_agent(peer, question) and not is_followed
-        return question.id, question.audience if is_for_agent else peer.address
-    if is_agent_home(peer.home):
+    is_own = question is not None and question.is_local and question.kind == Question.kind
+    if question and is_own and (sight is None or question.id in sight.ids):
+        _refuse_ancestor(peer, question)
+        is_chosen = question.audience == ALL or peer.home[AssignmentStore].find(question.id)
+        dependency, name = Dependency(question.id), "" if is_chosen else question.recipient
+    elif is_agent_home(peer.home):
         raise NotFoundError(f"you have started no request {prefix}", "name a question of your own")
-    request = find_request(peer, prefix)
-    if not get_authorization(peer).get_host(request.agent) or find_holder(peer, request):
-        raise UsageError(
-            f"no agent has request {request.id[:8]} yet, and {request.sender} has sent it",
-            "wait until one has it",
+    else:
+        request = find_request(peer, prefix)
+        if not get_authorization(peer).get_host(request.agent) or find_holder(peer, request):
+            raise UsageError(
+                f"no agent has request {request.id[:8]} yet, and {request.sender} has sent it",
+                "wait until one has it",
+            )
+        dependency, name = Dependency(request.id, peer.full_address(request.agent)), request.agent
+    is_session = peer.caller.session_id is not None and not is_agent_home(peer.home)
+    if is_session and not (question and may_read(peer, question, None)):
+        raise HumanNeededError(
+            f"only your user may pass on the answer to request {dependency.id[:8]}",
+            "name a question of your own",
         )
-    return request.id, peer.full_address(request.agent)
+    if name and not allows(peer, Action.WAKE, name):
+        raise UsageError(
+            f"{peer.short_name(name)} is not trusted, so its answer to request "
+            f"{dependency.id[:8]} is not passed on",
+            "wait for it, and send what is needed yourself",
+        )
+    return dependency
 
 
-def _refuse_ancestor(peer: LocalPeer, question_id: str) -> None:
+def _refuse_ancestor(peer: LocalPeer, question: StoredMessage) -> None:
     """Refuse a dependency that may itself be waiting for the calling turn's request."""
     store = peer.home[TurnStore]
     turn = store.get_running_turn()
     request = store.find_request(turn.request_id) if turn else None
     if request and request.parent_id:
-        sender = store.find_sending_request(question_id)
-        if sender is None or sender.id != request.id:
+        sender = store.find_sending_request(question.id)
+        is_sibling = sender is not None and sender.id == request.id
+        is_answered = question.id != request.parent_id and list_received_answer(peer, question)
+        if not (is_sibling or is_answered):
             raise UsageError(
-                f"request {question_id[:8]} may be waiting for this one",
-                "name a question that you have asked for this request",
+                f"request {question.id[:8]} may be waiting for this one",
+                "name a question that is answered, or that you have asked for this request",
             )
 
 
@@ -108,7 +141,9 @@ def dispatch(peer: LocalPeer, sent: Sent) -> Sent:
             advance(peer, request_id)
     assignments = [*filter(None, map(peer.home[AssignmentStore].find, sent.ids))]
     for each in assignments:
-        flush(peer, [each.assignee, *each.listed_to.split(), *each.watched.split()[:1]])
+        flush(
+            peer, [each.assignee, *each.listed_to.split(), *(other.agent for other in each.after)]
+        )
     if not assignments:
         return sent
     first, state = assignments[0], get_delivery_state(peer, sent.ids)

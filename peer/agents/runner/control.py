@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.agents.assignments.reports import retry_unanswered
 from peer.agents.connections.actions import count_changes, prepare_report
 from peer.agents.connections.states import update_calls
 from peer.agents.connections.store import CallStore
@@ -92,7 +93,8 @@ def control_request(
         text = f"{agent.name} has given {name} back for another member; {action} it again"
         return ControlResult(is_applied=False, text=text)
     if action == "retry":
-        if retry_request(agent, request.id, with_loops=is_by_user):
+        is_retried = retry_request(agent, request.id, with_loops=is_by_user)
+        if is_retried or retry_unanswered(agent, request):
             return ControlResult(is_applied=True, text=f"{name} is queued again")
         reason = "may be in a loop" if state == "failed" else f"is {state}"
         return ControlResult(is_applied=False, text=f"{name} {reason}, so it is not retried")

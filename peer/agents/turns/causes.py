@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.agents.turns import outcomes, succession
+from peer.agents.turns.earlier_answers import get_source, lacks_answers
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.requesters import refuse_unheard_message
@@ -281,7 +282,9 @@ def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
     message = find_message(peer, cause.subject)
     if message is None or not find_allowed_ids(peer, Action.WAKE, [message]):
         return True
-    if _lacks_colleagues_right(peer, message):
+    if _lacks_colleagues_right(peer, message) or (
+        cause.journal_id is None and lacks_answers(peer, message)
+    ):
         return True
     for hooks in list_hooks(TurnHooks):
         if message.kind in hooks.item_kinds:
@@ -322,6 +325,7 @@ def _collect_items(peer: LocalPeer) -> None:
     )
     for start in range(0, len(row_ids), _SCAN_BATCH):
         messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
+        messages = _join_answers(peer, messages)
         received = [entry for entry in messages if not entry.is_local]
         accepted_ids = find_allowed_ids(peer, Action.WAKE, received)
         others = [entry for entry in received if entry.id not in accepted_ids]
@@ -336,6 +340,31 @@ def _collect_items(peer: LocalPeer) -> None:
             elif message.agent and message.kind in awaited_kinds:
                 outcomes.await_outcome(peer, awaited_kinds[message.kind], message.id)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
+
+
+def _join_answers(peer: LocalPeer, messages: list[StoredMessage]) -> list[StoredMessage]:
+    """Leave out the earlier answers, and let their question arrive with the last of them."""
+    joined = {}
+    for message in messages:
+        if not message.is_local and get_source(message):
+            peer.home.messages.mark_read([message.row_id], peer.clock.wall_ms())
+            question = find_message(peer, message.thread)
+            if question is None or not _is_completed_by(peer, question, message):
+                continue
+            joined[question.id] = question
+        elif message.is_local or not lacks_answers(peer, message):
+            joined[message.id] = message
+    return list(joined.values())
+
+
+def _is_completed_by(peer: LocalPeer, question: StoredMessage, note: StoredMessage) -> bool:
+    return (
+        (question.kind, question.author, question.audience)
+        == ("question", note.author, peer.address)
+        and question.row_id < note.row_id
+        and peer.home[TurnStore].find_cause("message", question.id) is None
+        and not lacks_answers(peer, question)
+    )
 
 
 def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:

@@ -5,6 +5,7 @@ All functions that write require a transaction.
 
 from __future__ import annotations
 
+from peer.agents.turns.earlier_answers import list_passed
 from peer.agents.turns.store import TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.bus.mail.recipients import find_person_state
@@ -104,6 +105,12 @@ def refuse_unheard_message(agent: LocalPeer, message: StoredMessage) -> None:
         text = (
             f"{agent.name} has not read this. Ask its owner to name you in its `people`, and then "
             "send it again."
+        )
+    elif list_passed(agent, message) and not find_allowed_ids(
+        agent, Action.WAKE, [message], is_accepted=True
+    ):
+        text = (
+            f"{agent.name} has not read this, as it does not trust an earlier step's author."
         )
     else:
         return

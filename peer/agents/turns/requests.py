@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
+from peer.agents.turns.earlier_answers import list_passed
 from peer.agents.turns.store import LINKED, Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import ROUTINE_ORIGIN
@@ -48,6 +49,7 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
         request = request._replace(requester=message.author)
     elif cause.kind == "message" and (replied := find_replied_request(peer, message, head.re)):
         add_origin(peer, replied.id, head.origin or "", is_confined=bool(head.is_confined))
+        _add_earlier_origins(peer, replied.id, message)
         return cause._replace(request_id=replied.id)
     else:
         body = canonical.decode(message.data)["body"] if message.kind == "question" else {}
@@ -64,7 +66,14 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
     if earlier and (earlier.is_by_owner or earlier.requester == request.requester):
         request = request._replace(cancelled_at=earlier.cancelled_at)
     store.save_request(request)
+    if message is not None:
+        _add_earlier_origins(peer, request.id, message)
     return cause._replace(request_id=request.id)
+
+
+def _add_earlier_origins(peer: LocalPeer, request_id: str, question: StoredMessage) -> None:
+    for _, source in list_passed(peer, question):
+        add_origin(peer, request_id, source.origin or "", is_confined=bool(source.is_confined))
 
 
 def add_origin(peer: LocalPeer, request_id: str, origin: str, *, is_confined: bool = False) -> None:

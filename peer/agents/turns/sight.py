@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
 from peer.agents.turns.causes import find_cause_message, is_context
+from peer.agents.turns.earlier_answers import get_source
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import load_readable_head
 from peer.home.agent_facts import load_turn_origin
@@ -46,7 +47,8 @@ class Sight(NamedTuple):
         head = load_readable_head(message)
         # A turn that waits for an answer reads it before it has become a cause.
         is_answer = head and head.re in self.ids and message.kind == Answer.kind
-        if message.id in self.ids or is_answer:
+        is_earlier_answer = message.thread in self.ids and get_source(message)
+        if message.id in self.ids or is_answer or is_earlier_answer:
             return not _quotes_private_item(agent, message)
         node = agent.home.nodes.get(message.id)
         return node is not None and is_public_insight(node)

@@ -10,6 +10,7 @@ user's other machines.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from typing import Any
 
@@ -27,21 +28,44 @@ UNASSIGNED = "unassigned"  # The state of the item while the question has no ass
 FINISHED_STATES = ("done", "failed", "cancelled")
 
 
+class Dependency(NamedTuple):
+    """A request whose answer a question needs; see `peer.agents.assignments.dependencies`.
+
+    Attributes:
+        id: Its full id.
+        agent: The full address of the agent that reports on it, or "" if none does.
+        state: `answered`, the way in which it has ended otherwise, or "" while it is open.
+        report: The agent's last report, or "".
+        replies: The ids of the messages that have its answer.
+        watched: The address and epoch of the agent when it was asked for reports, or "".
+    """
+
+    id: str
+    agent: str = ""
+    state: str = ""
+    report: str = ""
+    replies: tuple[str, ...] = ()
+    watched: str = ""
+
+
 @record
 class Terms:
     """The conditions under which a question is sent.
 
     Attributes:
         target: The name of a squad, `all`, or the full address of one peer.
-        after: The full id of the request that must be done first, or "".
-        after_peer: The full address of the peer that knows the state of that request.
+        after: The requests that must be answered first.
         is_offer: Whether it goes to the first member that claims it.
     """
 
     target: str
-    after: str = ""
-    after_peer: str = ""
+    after: tuple[Dependency, ...] = ()
     is_offer: bool = False
+
+    @property
+    def after_ids(self) -> tuple[str, ...]:
+        """The ids of the requests in `after`."""
+        return tuple(each.id for each in self.after)
 
 
 class Assignment(NamedTuple):
@@ -50,9 +74,8 @@ class Assignment(NamedTuple):
     Attributes:
         id: The id of the question, and of its request.
         requester: The full address of the question's author.
-        target: As in `Terms`, like `after`, `after_peer` and `is_offer`.
+        target: As in `Terms`, like `after` and `is_offer`.
         text: The start of the question.
-        after_state: The final state that `after_peer` has reported, or "".
         assignee: The full address of the peer that has the question, or "".
         is_movable: Whether it may still be recalled from its assignee.
         tried: The full addresses of the members that have given it back, separated by spaces.
@@ -73,9 +96,7 @@ class Assignment(NamedTuple):
     priority: int = 2
     goal: str = ""
     parent: str = ""
-    after: str = ""
-    after_peer: str = ""
-    after_state: str = ""
+    after: tuple[Dependency, ...] = ()
     is_offer: bool = False
     assignee: str = ""
     is_movable: bool = False
@@ -92,6 +113,11 @@ class Assignment(NamedTuple):
         return self.state in FINISHED_STATES
 
     @property
+    def awaited_ids(self) -> tuple[str, ...]:
+        """The ids of the requests in `after` that are not answered."""
+        return tuple(each.id for each in self.after if each.state != "answered")
+
+    @property
     def is_for_group(self) -> bool:
         """Whether its target is a squad or `all`."""
         return "@" not in self.target
@@ -100,16 +126,25 @@ class Assignment(NamedTuple):
 _COLUMNS = ", ".join(Assignment._fields)
 
 
+def _parse_row(row: Sequence[Any]) -> Assignment:
+    """Return a stored row. One from a copy may raise `TypeError` or `ValueError`."""
+    stored: Any = Assignment(*row)
+    after = [Dependency(**fields) for fields in json.loads(stored.after)]
+    after = [each._replace(id=str(each.id), replies=tuple(each.replies)) for each in after]
+    return Assignment(*row)._replace(after=tuple(after))
+
+
 class AssignmentStore(Store):
     """The table `assignment`. Writes require a transaction."""
 
     def save(self, assignment: Assignment) -> None:
         """Store an assignment, replacing the one with its id."""
+        after: Any = json.dumps([each._asdict() for each in assignment.after])
         updates = ", ".join(f"{name} = excluded.{name}" for name in Assignment._fields[1:])
         self._db.write(
             f"INSERT INTO assignment ({_COLUMNS}) VALUES ({make_placeholders(assignment)})"
             f" ON CONFLICT (id) DO UPDATE SET {updates}",
-            *assignment,
+            *assignment._replace(after=after),
         )
 
     def find(self, request_id: str) -> Assignment | None:
@@ -134,7 +169,7 @@ class AssignmentStore(Store):
 
     def _select(self, condition: str, *values: object) -> list[Assignment]:
         sql = f"SELECT {_COLUMNS} FROM assignment WHERE {condition} ORDER BY added_at, rowid"
-        return [Assignment(*row) for row in self._db.read(sql, *values)]
+        return [_parse_row(row) for row in self._db.read(sql, *values)]
 
     def prune(self, before_ms: int) -> None:
         """Delete the assignments that were done or cancelled before a wall-clock time."""
@@ -183,7 +218,6 @@ def store_unassigned(peer: LocalPeer, items: Sequence[Item], terms: Terms) -> No
             item.body.goal or "",
             item.body.parent or "",
             terms.after,
-            terms.after_peer,
             is_offer=terms.is_offer,
             epoch=peer.home.state.epoch,
         )

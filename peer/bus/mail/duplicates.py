@@ -32,7 +32,8 @@ def begin_send(
         return None
     targets = [(each.person or each.address, format_recipient(peer, each)) for each in recipients]
     if terms:  # The same text under other conditions is another request.
-        targets = [(to, f"{label} {terms.after} {terms.is_offer}") for to, label in targets]
+        after = " ".join(terms.after_ids)
+        targets = [(to, f"{label} {after} {terms.is_offer}") for to, label in targets]
     return journal.begin_send(peer, targets, bodies, re, files)
 
 

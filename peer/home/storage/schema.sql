@@ -103,8 +103,6 @@ CREATE TABLE assignment (
     goal        TEXT NOT NULL,
     parent      TEXT NOT NULL,
     after       TEXT NOT NULL,
-    after_peer  TEXT NOT NULL,
-    after_state TEXT NOT NULL,
     is_offer    INTEGER NOT NULL,
     assignee    TEXT NOT NULL,
     is_movable  INTEGER NOT NULL,

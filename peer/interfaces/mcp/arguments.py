@@ -61,7 +61,8 @@ def _describe_type(annotation: object) -> Json:
 def read_arguments(schema: Json, given: Json) -> Json:
     """Return a call's arguments with the types of a schema from `build_schema`.
 
-    Null selects the default. A value that the model has written as text is decoded.
+    Null selects the default. A value that the model has written as text is decoded, and any other
+    text stands for a list of one.
 
     Raises:
         UsageError: An argument is unknown, missing or invalid.
@@ -78,6 +79,8 @@ def read_arguments(schema: Json, given: Json) -> Json:
 
 def _read_value(name: str, schema: Json, value: Any) -> Any:
     kind = schema["type"]
+    if isinstance(value, str) and kind == "array" and not value.lstrip().startswith("["):
+        value = [value] if value else []
     if isinstance(value, str) and kind != "string":
         with suppress(RecursionError, ValueError):
             value = json.loads(value.lower() if kind == "boolean" else value)

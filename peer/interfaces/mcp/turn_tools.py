@@ -43,8 +43,8 @@ PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
 _TEAM_ADVICE = (
     "The recipient sees only this message. to: a name, a squad, or `all` for the best expert."
-    " The kind offer is a question that the first of a squad or all may claim. after: the id of"
-    " your question that must be done first."
+    " The kind offer is a question that the first of a squad or all may claim. after: ids of"
+    " your questions whose answers it waits for and gets."
 )
 _OLD_FILES = "It has the files as they were then. To send a newer version, change the text."
 
@@ -60,7 +60,7 @@ def send_message(
     to: str,
     text: str,
     kind: Literal["question", "note", "offer"] = "question",
-    after: str = "",
+    after: tuple[str, ...] = (),
     goal: str = "",
     attachments: tuple[str, ...] = (),
     team_only: bool = False,
@@ -79,7 +79,7 @@ def send_message(
             kind="note" if kind == "note" else "question",
             topics=topics,
             goal=goal,
-            after=after or None,
+            after=after or (),
             is_offer=kind == "offer",
             attach=attachments,
         )

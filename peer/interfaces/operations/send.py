@@ -13,7 +13,7 @@ from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.parameters import Files, Id, Param, Topics
+from peer.interfaces.parameters import Files, Id, Param, Topics, parse_id
 from peer.interfaces.sending import open_files, report_sent
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
@@ -48,7 +48,7 @@ def send(
     reply_to: Id | None = None,
     priority: Annotated[int | None, Param(bounds=(0, 4))] = None,
     goal: Annotated[str, Param(metavar="ID")] = "",
-    after: Id | None = None,
+    after: Annotated[Sequence[str] | None, Param(metavar="ID")] = (),
     is_offer: Annotated[bool, Param(option="--open")] = False,
     attach: Files = (),
     encrypt: bool = False,
@@ -68,7 +68,7 @@ def send(
         reply_to: ID of the message to reply to.
         priority: From 0 (most urgent) to 4; by default 2, or in a turn that of its request.
         goal: The charter's goal that a question serves.
-        after: Start a question only when the request with this ID is done.
+        after: Wait for this request, and pass on its answer.
         is_offer: Offer a question to a squad or to all, for `peer request take`.
         attach: Attach a file.
         encrypt: Allow credentials, but only to named peers on an encrypted network.
@@ -120,7 +120,8 @@ def send(
     if after or is_offer or (is_question and any(is_squad_address(peer, name) for name in names)):
         if not all(isinstance(body, Question) for body in bodies):
             raise UsageError("only a question can wait or be offered", "add --kind question")
-        return _submit(peer, names, after or "", is_offer, send_to)
+        after_ids = [parse_id(id.strip()) for each in after or () for id in each.split(",")]
+        return _submit(peer, names, after_ids, is_offer, send_to)
     sent = send_to([member for name in names for member in _expand_squad(peer, name)])
     return report_sent(sent, explain=lambda: explain_sent(peer, sent, is_reply=bool(parent)))
 
@@ -134,7 +135,11 @@ def _expand_squad(peer: LocalPeer, name: str) -> list[str]:
 
 
 def _submit(
-    peer: LocalPeer, names: list[str], after: str, is_offer: bool, send_to: Callable[..., Sent]
+    peer: LocalPeer,
+    names: list[str],
+    after: Sequence[str],
+    is_offer: bool,
+    send_to: Callable[..., Sent],
 ) -> Result[Sent]:
     from peer.agents.requests.submission import build_terms, dispatch
     from peer.service.tick.receiving import fetch_presence

@@ -15,6 +15,7 @@ MIN_ID_CHARS = 4
 # The state of a message that was sent within this home. It is stored once, as a received item.
 _CITATION = '"insights":["'  # In an answer's data. Inside a text, the quotes would be escaped.
 INTERNAL = "internal"
+SOURCE_MARK = b'"source":{'  # In the data of a note that passes on a reply.
 
 
 class Signer(NamedTuple):
@@ -371,6 +372,16 @@ class MessageStore(Store):
                     messages[message.id] = message
                     thread_ids.append(message.id)
         return sorted(messages.values(), key=lambda message: message.row_id)
+
+    def list_passed(self, question_id: str) -> list[StoredMessage]:
+        """Return the notes in which a question's author passes on earlier answers, oldest first."""
+        return self._select(
+            "item.thread = ?1 AND item.thread <> item.id AND +item.kind = 'note'"
+            " AND item.understood AND instr(item.data, ?2)"
+            " AND +item.author = (SELECT author FROM item WHERE id = ?1) ORDER BY +item.row_id",
+            question_id,
+            SOURCE_MARK,
+        )
 
     def find_with_replies(self, ids: Collection[str]) -> set[str]:
         """Return the ids that another item names as its thread."""

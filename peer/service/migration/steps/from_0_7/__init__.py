@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.service.migration.steps.from_0_7.bindings import bind_names
+from peer.service.migration.steps.from_0_7.dependencies import list_dependencies
 from peer.service.migration.steps.from_0_7.mail_rules import add_deliveries, report_mail_rules
 from peer.service.migration.steps.from_0_7.notices import record_notices
 from peer.service.migration.steps.from_0_7.origins import add_origins
@@ -17,4 +18,5 @@ PHASES = (
     record_notices,
     report_mail_rules,
     bind_names,
+    list_dependencies,
 )
