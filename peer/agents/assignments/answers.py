@@ -1,4 +1,4 @@
-"""Find the answer with which a request has ended, and pass it on to a later step (ASSIGN-7).
+"""Find the answer with which a request has ended, and pass it on to a later step (ASSIGN-20).
 
 An *answer* is every reply that an agent or a person has written for a request, with its files.
 Notices, matches and reports of progress are none. A peer passes each reply on as an automatic note

@@ -167,7 +167,7 @@ def load_outbox(peer: LocalPeer) -> Outbox:
             parent_id = sending.id if sending else ""
         outbox.parents[message.id] = parent_id
         if assignment := peer.home[AssignmentStore].find(message.id):
-            outbox.prerequisites[message.id] = assignment.after.split()
+            outbox.prerequisites[message.id] = [each.id for each in assignment.after]
         is_under_way = message.acknowledged_at is None or message.acknowledged_at > recent_ms
         if is_under_way and message.state in ("waiting", "paged") and not message.expired_at:
             is_by_owner = not (is_agent or message.agent or message.from_person)

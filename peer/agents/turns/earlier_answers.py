@@ -1,4 +1,4 @@
-"""Read the earlier answers that have come with a question (ASSIGN-7).
+"""Read the earlier answers that have come with a question (ASSIGN-20).
 
 `peer.agents.assignments.answers` sends them. A question becomes a cause only when all are here, and
 `peer.trust.policy.find_allowed_ids` judges it by their authors too.
