@@ -34,7 +34,7 @@ def begin_send(
     if terms:  # The same text under other conditions is another request.
         after = " ".join(terms.after_ids)
         targets = [(to, f"{label} {after} {terms.is_offer}") for to, label in targets]
-    return journal.begin_send(peer, targets, bodies, re, files)
+    return journal.begin_send(peer, targets, bodies, re, files, terms.after_ids if terms else ())
 
 
 def find_open_alert(peer: LocalPeer, bodies: Sequence[Body]) -> list[str]:
