@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from peer.agents.connections.calls import TransportOpener
     from peer.agents.request_summaries import RequestSummary
     from peer.agents.requests.submission import Claim
+    from peer.agents.teammates.models import Teammate
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import InsightMatch, Kind, Sent
     from peer.knowledge.insights.feedback import Verdict
@@ -253,6 +254,12 @@ class Turn[PeerT]:
         message = self._operations.message(message_id)
         self._operations.mark_read([message])
         return message.text
+
+    def list_team(self) -> list[Teammate]:
+        """Return the whole team as it is now. `briefing.team` has it as of the turn's start."""
+        from peer.agents.teammates.query import list_whole_team
+
+        return list_whole_team(self._operations.local)
 
     def list_requests(self, *, include_finished: bool = False) -> Sequence[RequestSummary]:
         """Return the agent's open and failed requests, and those that it has started.

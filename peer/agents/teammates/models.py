@@ -6,6 +6,9 @@ from collections.abc import Sequence
 
 from peer.home.text import TypedRow
 
+OWNER_ROLE = "your owner"  # The machine through which an agent reaches its owner.
+OWNERS_MACHINE_ROLE = "your owner's"
+
 
 class TopicRecord(TypedRow):
     """A teammate's record on one topic.
@@ -74,6 +77,11 @@ class Teammate(TypedRow):
     reason: str = ""
     alerts: Sequence[TeamAlert] = ()
     omitted_alerts: int = 0
+
+
+def is_owners_machine(row: Teammate) -> bool:
+    """Return whether a row describes a machine of the reader's owner."""
+    return not row.is_agent and row.role in (OWNER_ROLE, OWNERS_MACHINE_ROLE)
 
 
 def hide_work(row: Teammate) -> Teammate:

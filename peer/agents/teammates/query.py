@@ -12,7 +12,13 @@ from functools import cached_property
 
 from peer.agents.lead.choice import list_leads
 from peer.agents.peers import find_owner
-from peer.agents.teammates.models import TeamAlert, Teammate, hide_work
+from peer.agents.teammates.models import (
+    OWNER_ROLE,
+    OWNERS_MACHINE_ROLE,
+    TeamAlert,
+    Teammate,
+    hide_work,
+)
 from peer.agents.teammates.overlap import find_similar
 from peer.agents.teammates.presence import Presence
 from peer.agents.teammates.store import TeamStore
@@ -35,7 +41,6 @@ MAX_TEAMMATES = 20  # In a briefing.
 MAX_TITLES = 5  # For each teammate.
 MAX_TEAM_ALERTS = 3  # Likewise.
 MAX_READ_ALERTS = 500  # Of all members, the newest.
-OWNER_ROLE = "your owner"
 _COLLEAGUE = "your owner's colleague, who does not have your owner's authority"
 _LINE_CHARS = 120
 _SCANNED_ITEMS = 200
@@ -130,7 +135,8 @@ class _Query:
         if not is_agent_home(peer.home):
             return ""
         if classifier.is_owner(name):
-            return OWNER_ROLE if peer.full_address(name) == find_owner(peer) else "your owner's"
+            is_first = peer.full_address(name) == find_owner(peer)
+            return OWNER_ROLE if is_first else OWNERS_MACHINE_ROLE
         return _COLLEAGUE if classifier.is_named_person(name) else ""
 
     def _describe_activity(self, name: str, presence: Presence) -> Row:

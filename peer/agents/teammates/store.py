@@ -14,7 +14,7 @@ class TeamStore(Store):
         """Find the warnings and critical alerts, sent or received, that are not resolved."""
         return self._list(
             "SELECT row_id FROM item WHERE kind = 'alert' AND thread = id AND understood"
-            " AND state IN ('new', 'processed', 'waiting', 'paged')"
+            " AND +state IN ('new', 'processed', 'waiting', 'paged')"
             f" AND {_SEVERITY.format('item')} IN ('warn', 'critical') AND NOT EXISTS"
             " (SELECT 1 FROM item AS later WHERE later.thread = item.id"
             " AND later.thread <> later.id AND later.author = item.author"

@@ -44,6 +44,7 @@ def list_members(peer: LocalPeer) -> list[Member]:
     is_cut_off = find_outage(peer) is not None
     members = []
     with open_team(peer, is_for_model=bool(get_agent_name(peer.caller))) as team:
+        names = [name for name in names if not team.is_confined or team.is_trusted(name)]
         for row in describe_members(team, names):
             liveness = team.observer.assess(row.name).liveness
             if team.is_confined:

@@ -20,7 +20,7 @@ _STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", 
 def build_network_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of the bridges, and of each peer with its liveness and its controls."""
     peers = _list_peer_rows(peer)
-    others = [row for row in peers if not row["is_self"]]
+    others = [row for row in peers if row["name"] in get_authorization(peer.local).other_members]
     online = len([row for row in others if row["state"] in ("alive", "late")])
     member_count = sum(row["state"] != "revoked" for row in others)
     title = (
@@ -46,6 +46,7 @@ def _list_peer_rows(peer: Peer) -> list[Row]:
     """Return template rows for the members, the unhealthy ones first and this machine last."""
     local = peer.local
     now_ms, authorization = local.clock.wall_ms(), get_authorization(local)
+    mailboxes = authorization.mailboxes
     rows = [
         describe_member(member, now_ms)
         | {
@@ -53,6 +54,12 @@ def _list_peer_rows(peer: Peer) -> list[Row]:
             "is_self": member.name == local.name,
             "is_halted": bool(authorization.get_halts_for(local.full_address(member.name))),
         }
+        # The heartbeats of a steward's machine are not read.
+        | (
+            {"liveness": "steward"}
+            if member.name in mailboxes and member.last_seen_s is None
+            else {}
+        )
         for member in list_members(local)
         if not member.left
     ]

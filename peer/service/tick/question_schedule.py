@@ -17,6 +17,7 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, limits
 
 _LEAD_FIELD = '"lead":true'  # In canonical JSON, which an idle tick need not parse.
+_PAUSED_FIELD = '"state":"paused"'
 _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
 
 
@@ -59,6 +60,7 @@ def summarize_inputs(peer: LocalPeer) -> str:
                 name,
                 neighbour.state,
                 bool(neighbour.agent),
+                _PAUSED_FIELD in neighbour.agent,  # A question may have passed it over.
                 neighbour.next_tick_ms // _INTERVAL_STEP_MS,
             )
             for name, neighbour in peer.home.neighbours.all().items()

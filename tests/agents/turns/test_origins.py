@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -17,8 +18,9 @@ from peer.agents.turns.store import Cause
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.bus.mail.sender import find_message, load_readable_head
+from peer.interfaces.operations.member.list import show_members
 from peer.knowledge.insights.feedback import VERDICTS, Verdict
-from soma_protocol.messages import Answer, Body, Insight, Note, Question
+from soma_protocol.messages import Alert, Answer, Body, Insight, Note, Question
 from tests.support import homes
 from tests.support.agents.office import Office, configure_agent
 from tests.support.homes import origins
@@ -146,6 +148,20 @@ def test_writer_with_many_held_calls_leaves_half_of_their_places(office: Office)
     assert not limits.has_room_for_event_call(office.agent, turn)
     waiting, _ = add_mail(office, "ann"), add_mail(office, "bob")
     assert list_limited(office) == [waiting.subject]
+
+
+@pytest.mark.parametrize("is_confined", [False, True])
+def test_confined_turn_lists_its_team_without_alerts_machines_or_guests(
+    office: Office, is_confined: bool
+) -> None:
+    """ORIGIN-3."""
+    office.receive("desk", Alert(text="Ann owes 40 euros.", severity="warn"), to="all")
+    receive(office, Question(text="Who owes money?"), FIRST, is_confined=is_confined)
+    office.begin_turn()
+    result = show_members.run(office.caller, {})
+    text = "\n".join(result.lines) + json.dumps(result.json)
+    assert "| reader (agent" in text
+    assert [word in text for word in ("Ann owes", "on kay", '"eve"')] == [not is_confined] * 3
 
 
 def test_confined_turn_gets_no_match_that_quotes_a_private_insight(
