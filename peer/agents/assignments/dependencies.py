@@ -13,7 +13,7 @@ from contextlib import suppress
 from peer.agents.assignments.answers import Reply, list_received_answer
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.turns.causes import is_cancelled_question
-from peer.agents.turns.outcomes import explain_absence, is_asking_agent
+from peer.agents.turns.outcomes import explain_absence, is_asking_agent, is_recalled
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency
 from peer.bus.mail.sender import find_message
@@ -66,6 +66,10 @@ def _follow(peer: LocalPeer, waiting: Assignment, dependency: Dependency) -> Dep
         return _check_answer(peer, _judge_replies(peer, dependency, question, own))
     if question is not None and question.audience != dependency.agent:
         dependency = Dependency(dependency.id, question.audience)
+    # A silent agent confirms no cancellation, and may still report an answer when it returns.
+    is_settled = dependency.state == "cancelled" or _is_silent(peer, dependency.agent)
+    if is_settled and dependency.state != ANSWERED and is_recalled(peer, dependency.id):
+        return dependency._replace(state="cancelled")
     if not dependency.report and question and _is_silent(peer, dependency.agent):
         answer = list_received_answer(peer, question)
         if answer and answer[-1].stored_at <= waiting.added_at:

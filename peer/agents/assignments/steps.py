@@ -29,7 +29,7 @@ from peer.agents.assignments.listings import (
 )
 from peer.agents.peers import find_owner
 from peer.agents.turns.earlier_answers import list_passed
-from peer.agents.turns.outcomes import SILENCE
+from peer.agents.turns.outcomes import SILENCE, is_given_up
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
 from peer.bus.health.liveness import evaluate_liveness
@@ -291,6 +291,8 @@ def _follow_assignee(peer: LocalPeer, assignment: Assignment) -> Assignment:
         return assignment._replace(state="failed", reason=f"{name} has left, and may have begun it")
     if not _is_agent(peer, address):
         return assignment
+    if is_given_up(peer, assignment.id, address):
+        return assignment._replace(state="cancelled", reason="")
     if (
         assignment.state == "assigned"
         and _is_paused(peer, address)

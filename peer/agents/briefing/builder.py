@@ -149,6 +149,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         held_calls=keep_first("held_calls", _list_held_calls(peer, turn), MAX_HELD_CALLS),
         mail_history=mail_history,
         goals=[TurnGoal(id=goal.id, text=goal.text) for goal in policy.goals],
+        idle_goals=_list_idle_goals(peer) if is_scheduled and policy.goals else (),
         values=policy.values,
         team=team,
         insights=insights,
@@ -220,6 +221,12 @@ def _list_causes(
         )
         for row in json.loads(turn.causes)
     ]
+
+
+def _list_idle_goals(peer: LocalPeer) -> list[str]:
+    from peer.agents.lead.review import list_idle_goals
+
+    return list_idle_goals(peer)
 
 
 def _list_offers(peer: LocalPeer) -> list[TurnOffer]:

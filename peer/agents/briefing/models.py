@@ -415,6 +415,7 @@ class TurnBriefing(JsonModel):
         held_calls: The agent's calls that wait for approval, those of this request first.
         mail_history: The first and the latest other mails in the threads of its request.
         goals: The signed goals.
+        idle_goals: In the lead's heartbeat, the ids of those on which no request is working.
         values: The signed values.
         team: The trusted peers, the agents first.
         insights: The relevant and the new insights.
@@ -453,6 +454,7 @@ class TurnBriefing(JsonModel):
     request: str = ""
     is_confined: bool = False
     open_alerts: Sequence[QuotedMessage] = ()
+    idle_goals: Sequence[str] = ()
     requests: Sequence[OpenRequest] = ()
     offers: Sequence[TurnOffer] = ()
     held_calls: Sequence[HeldCall] = ()

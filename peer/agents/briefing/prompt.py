@@ -429,10 +429,12 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
     if briefing.checklist:
         yield "Go through your checklist, HEARTBEAT.md:"
         yield quote_request(briefing.checklist)
-    elif is_heartbeat and not briefing.goals:
+    elif is_heartbeat and not (briefing.idle_goals and run and run.set_by == "default"):
         yield "Do the regular work of your role."
-    elif is_heartbeat:
-        yield "If your role allows a useful step towards a goal that nobody has taken, take it."
+    for goal_id in briefing.idle_goals:
+        yield f"No request is working on the goal {goal_id}."
+    if briefing.idle_goals:
+        yield "If a goal needs a further step, start it with its `goal`. Repeat no finished work."
     if briefing.offers:
         yield _OFFER_NOTICE
     for row in briefing.offers:

@@ -78,9 +78,7 @@ def find_repaired_request(
     return next((candidates[each] for each in ids if each in candidates), None)
 
 
-def record_cancelled_step(agent: LocalPeer, turn: TurnRecord, question_id: str) -> None:
-    """Remember the request of a question that a turn on a note cancels, for its next questions."""
-    if is_hosts_note(agent, turn.request_id):
-        value = f"{turn.request_id} {find_parent_id(agent, question_id)}"
-        with agent.home.db.atomic():
-            agent.home.state.put(state_keys.REPAIRED_REQUEST, value)
+def record_cancelled_step(agent: LocalPeer, note_id: str, parent_id: str) -> None:
+    """Remember the request whose step a turn on a note cancels, for that turn's next questions."""
+    with agent.home.db.atomic():
+        agent.home.state.put(state_keys.REPAIRED_REQUEST, f"{note_id} {parent_id}")

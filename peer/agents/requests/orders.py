@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.steps import control_assignment
 from peer.agents.journal.replay import find_calling_turn
+from peer.agents.lead.repairs import find_parent_id, is_hosts_note, record_cancelled_step
 from peer.agents.request_summaries import RequestSummary
 from peer.agents.requests.board import find_holder, find_request
 from peer.agents.requests.records import list_own_agents
@@ -97,12 +98,16 @@ def _check_child(agent: LocalPeer, request: RequestSummary, action: OrderAction)
     """Keep a turn for a teammate or an outsider from controlling the children of other work."""
     store, turn = agent.home[TurnStore], find_calling_turn(agent)
     served = store.find_request(turn.request_id) if turn else None
-    parent = store.find_sending_request(request.id)
+    parent = store.find_request(find_parent_id(agent, request.id))
+    parent = parent or store.find_sending_request(request.id)
     if turn and served and served.origin:
         check_may_end(agent, turn, parent.id if parent else request.id, f"request {request.id[:8]}")
     if not (turn and served and parent) or parent.id == served.id:
         return
-    if not (served.is_by_owner or served.requester in ("", parent.requester)):
+    if is_hosts_note(agent, served.id):  # Like a routine, it comes from the owner's definition.
+        if action == "cancel":
+            record_cancelled_step(agent, served.id, parent.id)
+    elif not (served.is_by_owner or served.requester in ("", parent.requester)):
         raise HumanNeededError(
             f"only the owner or its parent's requester can {action} request {request.id[:8]}"
         )

@@ -15,6 +15,7 @@ from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.requesters import refuse_unheard_message
 from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
+from peer.bus.health.resolution import is_all_clear, is_ended_alert
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.recipients import find_person_state
 from peer.bus.mail.sender import find_message, load_readable_head
@@ -200,7 +201,7 @@ def get_authority(peer: LocalPeer, message: StoredMessage) -> str:
 def is_passive(message: StoredMessage, head: ItemHead) -> bool:
     """Return whether a direct message needs no answer, so that it starts no turn."""
     is_fyi = bool(head.re) and head.priority == FYI_PRIORITY and message.kind != "question"
-    return head.auto or is_fyi
+    return head.auto or is_fyi or is_all_clear(message)
 
 
 def is_context(message: StoredMessage) -> bool:
@@ -286,6 +287,8 @@ def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
         cause.journal_id is None and lacks_answers(peer, message)
     ):
         return True
+    if message.kind == "alert" and (cause.state, cause.journal_id) == ("pending", None):
+        return is_ended_alert(peer, message.id)
     for hooks in list_hooks(TurnHooks):
         if message.kind in hooks.item_kinds:
             return not cause.is_served and hooks.is_stale(peer, message)

@@ -61,7 +61,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
         return False
     if asked.state == "dropped" or not store.list_inputs(asked.journal_id or 0):
         return True  # No turn may carry on with a request that was cancelled or replaced.
-    if asked.state != "awaited" and _is_recalled(peer, asked.subject) and not head.actions:
+    if asked.state != "awaited" and is_recalled(peer, asked.subject) and not head.actions:
         return True  # The request has gone on without it.
     if head.actions:
         mark_first_run(peer, asked.journal_id or 0)
@@ -174,10 +174,11 @@ def is_given_up(peer: LocalPeer, question_id: str, address: str) -> bool:
     """Return whether the peer has cancelled its question to an agent that cannot confirm that."""
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     is_silent = neighbour is not None and neighbour.state in ("suspect", "dead")
-    return is_silent and _is_recalled(peer, question_id)
+    return is_silent and is_recalled(peer, question_id)
 
 
-def _is_recalled(peer: LocalPeer, question_id: str) -> bool:
+def is_recalled(peer: LocalPeer, question_id: str) -> bool:
+    """Return whether the peer has sent the order to cancel its question."""
     return any(order.action == "cancel" for order in peer.home[TurnStore].list_orders(question_id))
 
 

@@ -109,9 +109,7 @@ def refuse_unheard_message(agent: LocalPeer, message: StoredMessage) -> None:
     elif list_passed(agent, message) and not find_allowed_ids(
         agent, Action.WAKE, [message], is_accepted=True
     ):
-        text = (
-            f"{agent.name} has not read this, as it does not trust an earlier step's author."
-        )
+        text = f"{agent.name} has not read this, as it does not trust an earlier step's author."
     else:
         return
     if is_within_auto_send_limit(agent, message.author):
