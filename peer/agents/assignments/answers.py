@@ -15,7 +15,6 @@ from functools import partial
 
 from peer.agents.final_text import UNKNOWN, is_silent, remove_markers
 from peer.agents.turns.causes import get_text
-from peer.agents.turns.earlier_answers import format_heading, get_source, remove_heading
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.attachments import (
     AttachmentSource,
@@ -25,7 +24,7 @@ from peer.bus.mail.attachments import (
     store_attachments,
 )
 from peer.bus.mail.send import ItemOptions, compose_item
-from peer.bus.mail.sender import load_readable_head
+from peer.bus.mail.sender import format_heading, get_source, load_readable_head, remove_heading
 from peer.bus.mail.updates import fit_text
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector

@@ -11,11 +11,11 @@ from peer.agents.assignments import answers
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.journal.store import NOTICE, READ, JournalStore
 from peer.agents.turns.cancellation import GIVEN_BACK, cancel_request, is_given_back
-from peer.agents.turns.earlier_answers import list_passed
+from peer.agents.turns.causes import list_own_replies
 from peer.agents.turns.states import apply_event, load_state
 from peer.agents.turns.store import CANCELLING, Request, TurnStore
 from peer.agents.turns.succession import find_origin_ms
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, list_passed
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
@@ -68,6 +68,9 @@ def _choose_report(
     agent: LocalPeer, request: Request | None, request_id: str, address: str, last_step: str
 ) -> SignalStep | None:
     if request is None:  # It was refused, or it may be waiting for its attachments.
+        question = find_message(agent, request_id) if last_step == "await" else None
+        if question and list_own_replies(agent, question):
+            return "withheld"  # It is so old that its turns are no longer stored.
         if not _is_refused(agent, request_id, address):
             return None
         return "returned" if last_step == "recall" else "failed"

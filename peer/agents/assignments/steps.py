@@ -28,7 +28,6 @@ from peer.agents.assignments.listings import (
     send_listings,
 )
 from peer.agents.peers import find_owner
-from peer.agents.turns.earlier_answers import list_passed
 from peer.agents.turns.outcomes import SILENCE, is_given_up
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
@@ -40,7 +39,7 @@ from peer.bus.mail.assignments import (
     Dependency,
     get_target_address,
 )
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, list_passed
 from peer.home.agent_facts import is_agent_home
 from peer.home.clock import read_clock
 from peer.home.ingest import ingest_knowledge

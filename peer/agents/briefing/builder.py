@@ -43,7 +43,7 @@ from peer.agents.routines.runs import unpack_event
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots.changes import list_file_notices
-from peer.agents.turns import causes, earlier_answers
+from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
@@ -52,7 +52,7 @@ from peer.agents.turns.store import REJECTED, WITHHELD, Cause, TurnRecord, TurnS
 from peer.agents.turns.succession import may_be_begun
 from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.restricted import name_insight_readers
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, get_source, list_passed, name_author, remove_heading
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, format_timestamp, one_line, truncate
@@ -502,7 +502,7 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
     messages += _load_expert_answers(peer, given)
     for message in sorted(stored, key=lambda entry: entry.row_id):
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
-        thread = [entry for entry in thread if not earlier_answers.get_source(entry)]
+        thread = [entry for entry in thread if not get_source(entry)]
         fields = canonical.decode(message.data)
         earlier = [
             entry for entry in thread if entry.id not in shown_ids and entry.row_id < message.row_id
@@ -539,7 +539,7 @@ def _load_earlier_answers(peer: LocalPeer, turn: TurnRecord, inputs: str) -> lis
     rows = []
     for cause in peer.home[TurnStore].list_request_causes(turn.request_id):
         question = causes.find_cause_message(peer, cause) if cause.journal_id else None
-        passed = earlier_answers.list_passed(peer, question) if question else []
+        passed = list_passed(peer, question) if question else []
         order = (
             canonical.decode(question.data)["body"].get("after", []) if question and passed else []
         )
@@ -551,8 +551,8 @@ def _load_earlier_answers(peer: LocalPeer, turn: TurnRecord, inputs: str) -> lis
                     EarlierAnswer(
                         id=note.id,
                         request=source.request,
-                        sender=earlier_answers.name_author(peer, source),
-                        text=earlier_answers.remove_heading(note) + _NO_FILES * (paths is None),
+                        sender=name_author(peer, source),
+                        text=remove_heading(note) + _NO_FILES * (paths is None),
                         attachments=paths or [],
                     )
                 )

@@ -26,7 +26,7 @@ from peer.agents.turns.requests import move_input
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, Request, TurnRecord, TurnStore
 from peer.agents.turns.unread import is_chat_line, is_from_requester
-from peer.bus.mail.sender import load_readable_head
+from peer.bus.mail.sender import list_passed, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.paths import make_private_file
@@ -117,7 +117,7 @@ def _list_steering_causes(agent: LocalPeer, folder: str) -> list[Cause]:
 
     def may_steer(cause: Cause, message: StoredMessage) -> bool:
         if cause.request_id == request.id:
-            return True
+            return not list_passed(agent, message)  # Only a briefing has earlier answers.
         # A reply to another request has a turn of its own.
         is_line = cause.request_id == cause.subject and is_chat_line(message)
         is_personal = is_line and _is_personal(agent, request, message)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.agents.turns import outcomes, succession
-from peer.agents.turns.earlier_answers import get_source, lacks_answers
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.requesters import refuse_unheard_message
@@ -18,7 +17,7 @@ from peer.agents.turns.store import LINKED, Cause, TurnStore
 from peer.bus.health.resolution import is_all_clear, is_ended_alert
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.recipients import find_person_state
-from peer.bus.mail.sender import find_message, load_readable_head
+from peer.bus.mail.sender import find_message, get_source, lacks_answers, load_readable_head
 from peer.home.agent_facts import list_named_people
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

@@ -5,11 +5,10 @@ All functions that write require a transaction.
 
 from __future__ import annotations
 
-from peer.agents.turns.earlier_answers import list_passed
 from peer.agents.turns.store import TurnStore
 from peer.agents.turns.succession import queue_reply
 from peer.bus.mail.recipients import find_person_state
-from peer.bus.mail.sender import find_message, load_readable_head
+from peer.bus.mail.sender import find_message, list_passed, load_readable_head
 from peer.home.agent_facts import list_named_people
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage

@@ -11,9 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
-from peer.agents.turns.earlier_answers import list_passed
 from peer.agents.turns.store import LINKED, Cause, Request, TurnRecord, TurnStore
-from peer.bus.mail.sender import find_message, load_readable_head
+from peer.bus.mail.sender import find_message, list_passed, load_readable_head
 from peer.home.agent_facts import ROUTINE_ORIGIN
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage

@@ -16,9 +16,8 @@ from typing import NamedTuple
 
 from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
 from peer.agents.turns.causes import find_cause_message, is_context
-from peer.agents.turns.earlier_answers import get_source
 from peer.agents.turns.store import Cause, TurnStore
-from peer.bus.mail.sender import load_readable_head
+from peer.bus.mail.sender import get_source, load_readable_head
 from peer.home.agent_facts import load_turn_origin
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer

@@ -1,4 +1,7 @@
-"""Describe the sender of a message in its head, and read the head of a stored message."""
+"""Describe the sender of a message in its head, and read the head or the source of a stored one.
+
+A note has a *source* if it passes on another peer's reply; see `peer.agents.assignments.answers`.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,10 @@ from peer.home.caller import TURN_PROGRAM, get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.mail.messages import SOURCE_MARK, StoredMessage
+from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import ItemHead
+from soma_protocol.messages import ItemHead, Note, Question, Source
 
 if TYPE_CHECKING:
     from peer.home.turn_journal import TurnJournal
@@ -73,3 +77,44 @@ def find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
         message = peer.home.messages.get(item_id)
         return message if message.has_content and message.understood else None
     return None
+
+
+def get_source(message: StoredMessage) -> Source | None:
+    """Return the source of a note that passes on a reply, or None for any other item."""
+    if not (message.understood and message.has_content and SOURCE_MARK in message.data):
+        return None
+    body = load_stored_item(message.data, understood=True).body
+    return body.source if isinstance(body, Note) else None
+
+
+def list_passed(peer: LocalPeer, question: StoredMessage) -> list[tuple[StoredMessage, Source]]:
+    """Return the notes that a question's author has passed on with it, each with its source."""
+    notes = peer.home.messages.list_passed(question.id) if question.kind == Question.kind else []
+    # A restored requester may send them again.
+    unique = {source.id: (note, source) for note in notes if (source := get_source(note))}
+    return list(unique.values())
+
+
+def lacks_answers(peer: LocalPeer, question: StoredMessage) -> bool:
+    """Return whether a message is a question that has overtaken one of its earlier answers."""
+    if question.kind != Question.kind or not question.understood or not question.has_content:
+        return False
+    if passed := list_passed(peer, question):
+        return len(passed) < passed[-1][1].count
+    return bool(canonical.decode(question.data)["body"].get("after"))
+
+
+def name_author(peer: LocalPeer, source: Source) -> str:
+    """Return the name of the agent or the person who has written a reply."""
+    return source.from_person or peer.short_name(source.author)
+
+
+def format_heading(peer: LocalPeer, source: Source) -> str:
+    """Return the first line of a note, which names the author wherever the note is displayed."""
+    return f"[The answer of {name_author(peer, source)} to request {source.request[:8]}:]"
+
+
+def remove_heading(message: StoredMessage) -> str:
+    """Return the text of a reply, or of the one that a note passes on."""
+    text = str(canonical.decode(message.data)["body"]["text"])
+    return text.partition("\n")[2] if get_source(message) else text

@@ -113,7 +113,7 @@ def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
     "request retry", callers=("agent", "outsider", "form"), examples=["peer request retry k3vab2c7"]
 )
 def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
-    """Queue a failed request again.
+    """Queue a failed or unanswered request again.
 
     Its earlier changes are not repeated.
 
