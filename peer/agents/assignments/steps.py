@@ -17,7 +17,6 @@ All functions that write require a transaction.
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Callable, Mapping
 
 from peer.agents.assignments import answers, dependencies
@@ -28,10 +27,10 @@ from peer.agents.assignments.listings import (
     send_listings,
 )
 from peer.agents.peers import find_owner
+from peer.agents.teammates.routing import rank_members
 from peer.agents.turns.outcomes import SILENCE, is_given_up
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
-from peer.bus.health.liveness import evaluate_liveness
 from peer.bus.mail.assignments import (
     UNASSIGNED,
     Assignment,
@@ -41,14 +40,11 @@ from peer.bus.mail.assignments import (
 )
 from peer.bus.mail.sender import find_message, list_passed
 from peer.home.agent_facts import is_agent_home
-from peer.home.clock import read_clock
 from peer.home.ingest import ingest_knowledge
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.governance.outgoing import UnpagedItem
-from peer.home.text import Row
-from peer.knowledge.questions.routing import rank_members
 from peer.trust.approvals.signed import reevaluate_queued_item
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
@@ -214,42 +210,23 @@ def _rank_live_members(peer: LocalPeer, assignment: Assignment) -> list[str]:
         return []
     item = load_stored_item(message.data, understood=True)
     assert isinstance(item.body, Question)
-    live = [
+    permitted = [
         address
         for address in members
         if address not in assignment.tried.split() and address != assignment.assignee
-        if _get_liveness(peer, address) == "alive" and not _is_paused(peer, address)
         if evaluate_policy(peer, Question.kind, address, by_user=item.head.is_by_user).verdict
         != "forbidden"
     ]
-    statuses = {address: _read_status(peer, address) for address in live}
-    assigned = Counter(entry.assignee for entry in peer.home[AssignmentStore].list_open())
-    # A heartbeat does not show the latest assignments yet, but it shows the other requesters'.
-    loads = {
-        address: assigned[address] + status.get("open_questions", 0)
-        for address, status in statuses.items()
-    }
-    roles = {address: status.get("role", "") for address, status in statuses.items()}
-    return rank_members(peer, item.body, roles, loads) if live else []
+    return rank_members(peer, item.body, permitted) if permitted else []
 
 
 def _is_agent(peer: LocalPeer, address: str) -> bool:
     return bool(address and get_authorization(peer).get_host(peer.short_name(address)))
 
 
-def _read_status(peer: LocalPeer, address: str) -> Row:
-    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    return dict(json.loads(neighbour.agent)) if neighbour and neighbour.agent else {}
-
-
 def _is_paused(peer: LocalPeer, address: str) -> bool:
-    return _read_status(peer, address).get("state") == "paused"
-
-
-def _get_liveness(peer: LocalPeer, address: str) -> str:
-    row = peer.home.neighbours.all().get(peer.short_name(address))
-    now = read_clock(peer.clock)
-    return evaluate_liveness(peer, get_authorization(peer), row, now) if row else "unknown"
+    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
+    return bool(neighbour and neighbour.agent and json.loads(neighbour.agent)["state"] == "paused")
 
 
 def assign(peer: LocalPeer, assignment: Assignment, address: str) -> Assignment:

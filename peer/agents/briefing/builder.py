@@ -30,6 +30,7 @@ from peer.agents.briefing.models import (
     TurnMessage,
     TurnOffer,
 )
+from peer.agents.briefing.notices import is_outdated_notice
 from peer.agents.connections.kept_servers import explain_lost_state
 from peer.agents.connections.results import CallResult
 from peer.agents.connections.states import describe_outcome
@@ -95,7 +96,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
     from peer.agents.briefing.insights import select_insights
     from peer.agents.briefing.last_report import find_last_report
     from peer.agents.briefing.requests import list_open_requests
-    from peer.agents.briefing.team import list_team
+    from peer.agents.teammates.query import list_team
 
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy
@@ -186,7 +187,13 @@ def _settle_background(
 
 def _list_given_causes(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
     unhandled = peer.home[TurnStore].list_causes("pending", "arrived")
-    return [cause for cause in unhandled if cause.turn_id == turn.id]
+    given = [cause for cause in unhandled if cause.turn_id == turn.id]
+    return [cause for cause in given if not _is_outdated(peer, cause.kind, cause.subject)] or given
+
+
+def _is_outdated(peer: LocalPeer, kind: str, subject: str) -> bool:
+    message = find_message(peer, subject) if kind == "message" else None
+    return message is not None and is_outdated_notice(peer, message)
 
 
 def _list_subjects(
@@ -214,12 +221,12 @@ def _list_causes(
     peer: LocalPeer, turn: TurnRecord, continued: Sequence[TurnMessage]
 ) -> list[TurnCause]:
     requests = {message.id: message for message in continued}
-    doubt = _describe_doubt(peer, turn)
+    doubt, rows = _describe_doubt(peer, turn), json.loads(turn.causes)
     return [
         TurnCause.from_row(
             row | _describe_request(requests.get(row["id"])) | _describe_run(peer, row) | doubt
         )
-        for row in json.loads(turn.causes)
+        for row in [row for row in rows if not _is_outdated(peer, row["kind"], row["id"])] or rows
     ]
 
 
@@ -574,7 +581,7 @@ def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[St
         # An automatic message of the agent's own may quote an untrusted peer.
         if message.id in trusted_ids or (message.is_local and not message.auto)
         if message.has_content
-        if message.kind in causes.MESSAGE_KINDS
+        if message.kind in causes.MESSAGE_KINDS and not is_outdated_notice(peer, message)
     ]
 
 

@@ -77,8 +77,8 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
     """Make a published question that is routed to this agent a cause, once.
 
     Returns:
-        Whether an answer may still follow. It does not while the agent is paused, nor after a turn
-        has ended without one.
+        Whether an answer may still follow. It does not while the agent is paused or would need an
+        approval to hear the asker, nor after a turn has ended without one.
     """
     if find_obstacle(peer):
         return False
@@ -92,10 +92,17 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
                 cause = Cause("message", question_id, "pending", peer.clock.wall_ms(), depth=depth)
                 if find_allowed_ids(peer, Action.WAKE, [question]):
                     activate_cause(peer, cause)
-                else:
+                elif not _needs_approval(peer, question):  # It waits only for a heartbeat.
                     _withhold(peer, cause)
                 cause = peer.home[TurnStore].find_cause("message", question_id)
     return cause is not None and cause.state in ("pending", "waiting", "unaccepted")
+
+
+def _needs_approval(peer: LocalPeer, message: StoredMessage) -> bool:
+    senders = build_classifier(peer).senders
+    if not senders.accepts_sender(message.author, message.id):
+        return True
+    return senders.outlet.awaits_approval(message.id)
 
 
 def is_cancelled_question(peer: LocalPeer, question_id: str) -> bool:

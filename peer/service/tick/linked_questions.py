@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from peer.agents.teammates.routing import select_researcher
 from peer.agents.turns.causes import deliver_findings
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
@@ -23,7 +24,6 @@ from peer.knowledge.questions.asking import store_findings
 from peer.knowledge.questions.findings import QuestionMatches, find_referral
 from peer.knowledge.questions.history import QuestionHistory, is_awaiting_research
 from peer.knowledge.questions.linked import SEARCHED, find_search_report, list_upward_bridges
-from peer.knowledge.questions.routing import select_researcher
 from soma_protocol import limits
 from soma_protocol.messages import Answer, Body, Question, Research
 from soma_protocol.page import ALL

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
+from peer.agents.teammates import routing
 from peer.agents.turns.causes import accept_question, give_up_question, is_cancelled_question
 from peer.agents.turns.linked import accept_linked_question
 from peer.bus.mail.send import ItemOptions, compose_item
@@ -28,7 +29,7 @@ from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys, statistics
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.insights.visibility import is_external, list_reply_readers
-from peer.knowledge.questions import history, routing
+from peer.knowledge.questions import history
 from peer.knowledge.questions.asking import store_own_match
 from peer.knowledge.questions.findings import has_left_cluster
 from peer.knowledge.questions.history import QuestionHistory

@@ -58,7 +58,6 @@ def has_read(team: Team, name: str = "ops", text: str = "CANARY") -> bool:
     [
         send_note,
         lambda turn: turn.ask("ops", CANARY),
-        lambda turn: turn.ask("all", CANARY),
         lambda turn: turn.send("all", CANARY),
         lambda turn: turn.alert(CANARY, "critical"),
     ],
