@@ -195,5 +195,6 @@ def _measure_fits(words: Sequence[str], evidence: Sequence[_Evidence]) -> dict[s
 
 
 def _is_same_word(first: str, second: str) -> bool:
-    shorter, longer = sorted((first, second), key=len)
+    # The stem of `deploys` ends with i, but that of `deployment` with y.
+    shorter, longer = sorted((first.replace("y", "i"), second.replace("y", "i")), key=len)
     return first == second or (len(shorter) >= _SHORTEST_ROOT and longer.startswith(shorter))

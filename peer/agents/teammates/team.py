@@ -12,14 +12,17 @@ from peer.agents.teammates import records
 from peer.agents.teammates.presence import Observer
 from peer.agents.teammates.records import AnsweredQuestion, Outbox, Records, TeamRequest
 from peer.agents.turns.store import Request, TurnStore
-from peer.home.agent_facts import is_agent_home, load_turn_origin
+from peer.home.agent_facts import is_agent_home, list_agent_folders, load_turn_origin
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.governance.home_peers import open_for_reading
 from peer.trust.policy import Action, build_classifier
 from soma_protocol import canonical
-from soma_protocol.errors import HomeError
+from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.records import replace
 
 MAX_READ_AGENTS = 40  # The agents whose databases one query opens for their work.
+MAX_OPEN_AGENTS = 16  # Each takes three of the 256 files that macOS lets a process open.
 
 
 @contextmanager
@@ -30,6 +33,13 @@ def open_team(reader: LocalPeer, *, is_for_model: bool = True) -> Iterator[Team]
         if is_agent_home(reader.home):
             with suppress(HomeError):
                 host = stack.enter_context(open_host(reader))
+        # Several sources read each agent of this machine, and opening one costs the most.
+        opened = dict(reader.open_peers)
+        folders = [each for each in list_agent_folders(host.folder) if each != reader.folder]
+        for folder in folders if len(folders) <= MAX_OPEN_AGENTS else ():
+            with suppress(SomaError):
+                opened[folder] = stack.enter_context(open_for_reading(reader, folder))
+        reader, host = (replace(peer, open_peers=opened) for peer in (reader, host))
         yield Team(reader, host, is_for_model=is_for_model)
 
 
