@@ -56,9 +56,15 @@ def format_insight_age(age_s: int) -> str:
     return "just now" if age_s < 120 else f"{format_duration(age_s)} ago"
 
 
-def format_insight_date(timestamp_ms: int) -> str:
-    """Format when an insight was written, for a stored text, in which an age would grow false."""
-    return format_utc(timestamp_ms, "written %Y-%m-%d")
+def format_insight_time(timestamp_ms: int, age_s: int | None = None) -> str:
+    """Format when an insight was written, so exactly that a reader can tell the newer of any two.
+
+    Args:
+        timestamp_ms: The Unix time, which is shown in UTC.
+        age_s: The seconds since then. A stored text omits them, because they would grow false.
+    """
+    time = f"{format_utc(timestamp_ms, '%Y-%m-%d %H:%M:%S')}.{timestamp_ms % 1000:03}"
+    return f"written {time}" if age_s is None else f"{time}, {format_insight_age(age_s)}"
 
 
 def format_exact_duration(duration_ms: int) -> str:

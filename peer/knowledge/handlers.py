@@ -58,7 +58,7 @@ def _may_answer(received: Received, view: HandlerView) -> bool:
 
 
 def quote_insight(insight: FoundInsight) -> Answer:
-    """Build an automatic answer with an insight's text, author, certainty, date and repository."""
+    """Build an automatic answer that quotes an insight with its origin and its objections."""
     body = insight.item.body
     assert isinstance(body, Insight)
     is_too_long = len(body.text) > MAX_INSIGHT_CHARS
@@ -68,8 +68,7 @@ def quote_insight(insight: FoundInsight) -> Answer:
     details.append(insight.date)
     if body.worker:
         details[0] = f"{body.worker} via {details[0]}"
-    if insight.belief.contested:
-        details.append("contested")
     if body.repository:
         details.append(f"repository {body.repository}")
-    return Answer(text=f"{MATCH_LABEL} {text} ({', '.join(details)})", insights=(insight.item.id,))
+    lines = [f"{MATCH_LABEL} {text} ({', '.join(details)})", *insight.objections]
+    return Answer(text="\n".join(lines), insights=(insight.item.id,))

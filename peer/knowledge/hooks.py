@@ -172,8 +172,8 @@ class KnowledgeHooks:
         """Return the history of the repository in which a caller works, if there is one."""
         return None
 
-    def search_records(self, home: Home, words: Sequence[str]) -> Iterable[PrivateRecord]:
-        """Return the private records that have any of the words, best first, or else all."""
+    def search_records(self, peer: LocalPeer, words: Sequence[str]) -> Iterable[PrivateRecord]:
+        """Return the caller's private records with any of the words, best first, or else all."""
         return ()
 
     def list_results(self, home: Home) -> Sequence[WorkResult]:

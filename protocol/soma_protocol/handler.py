@@ -18,13 +18,15 @@ class FoundInsight:
 
     Attributes:
         authors: The full addresses of all peers that published this text, the item's author first.
-        date: The day on which it was written, as a phrase for a quotation.
+        date: The time at which it was written, as a phrase for a quotation.
+        objections: A line for each trusted peer that disputes it.
     """
 
     item: Item
     belief: Belief
     authors: tuple[str, ...]
     date: str
+    objections: tuple[str, ...] = ()
 
 
 class HandlerView(Protocol):

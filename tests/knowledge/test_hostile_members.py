@@ -15,6 +15,7 @@ from peer.knowledge.storage import index as knowledge_index
 from soma_protocol.messages import Body, Dispute, Insight, Question
 from tests.support.insights import (
     FACT,
+    PROMPT,
     QUESTION,
     discredit,
     find_for_ann,
@@ -23,6 +24,7 @@ from tests.support.insights import (
     publish_all,
 )
 from tests.support.network import Network
+from tests.support.selection import select
 
 __all__ = ["network"]
 
@@ -42,7 +44,7 @@ def test_outsiders_objection_does_not_suppress_an_answer(
 
 
 @pytest.mark.integration
-def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
+def test_outsiders_dispute_does_not_count_against_a_correction(network: Network) -> None:
     """RELEVANCE-1."""
     subject_id = publish(network, "ben", Insight(text=FACT))
     correction = publish(network, "cy", Insight(text="It is 6543 now.", supersedes=(subject_id,)))
@@ -124,12 +126,14 @@ def test_discredited_member_cannot_speak_through_a_lesson(network: Network) -> N
 
 
 @pytest.mark.integration
-def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network) -> None:
+def test_dispute_under_a_stolen_key_does_not_count_against_a_correction(network: Network) -> None:
     """RELEVANCE-1."""
     [insight] = publish_all(network, "ann", Insight(text=FACT))
     [correction] = publish_all(network, "ben", Insight(text="It is 6543.", supersedes=(insight,)))
     publish_all(network, "cy", Dispute(reason="no"), re=correction)
-    assert find_for_ann(network)[0].correction is None
+    assert "| Disputed by cy as wrong: no" in select(network, prompt=PROMPT).text
     network.reuse_name("cy")
     network.run_rounds(2, hours=0)
-    assert find_for_ann(network)[0].correction is not None
+    text = select(network, "second", prompt=PROMPT).text
+    assert "It is 6543." in text
+    assert "Disputed" not in text

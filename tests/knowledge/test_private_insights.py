@@ -124,6 +124,23 @@ def test_later_agent_reads_the_insights_and_keeps_them_private(shop: Shop) -> No
     assert shop.list_holders() == {*OWN_PEERS, "late"}
 
 
+@pytest.mark.parametrize("rights", [{}, SHOP], ids=["public", "private"])
+def test_new_agent_on_another_machine_finds_earlier_insights_with_their_objections(
+    shop: Shop, rights: dict[str, Any]
+) -> None:
+    """READER-3, KNOW-7."""
+    shop.configure("clerk", **rights)
+    insight_id = shop.share()
+    shop.act("reader", lambda turn: turn.rate(insight_id, "outdated", "It is 9902 now."))
+    key = shop.network.add_peer("late").signer.key
+    shop.network.roles["late"] = ("agent/desk",)
+    shop.network.sign_roster(shop.network.members() | {"late": {key: "active"}})
+    shop.configure("late")
+    prompt, hits = shop.act("late", lambda turn: (turn.prompt, turn.search("door code")))
+    assert f"{FACT}\n|   Disputed by reader as outdated: It is 9902 now." in prompt
+    assert [(hit.text, hit.objections[0].reason) for hit in hits] == [(FACT, "It is 9902 now.")]
+
+
 @pytest.mark.parametrize("name", ["desk", "reader"])
 def test_new_holder_of_a_name_gets_no_earlier_copy(shop: Shop, name: str) -> None:
     """READER-6, CRYPT-7."""

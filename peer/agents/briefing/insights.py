@@ -2,7 +2,8 @@
 
 The insights that match the turn's subjects come first, and then the team's that are new since the
 last successful turn. A linked cluster's insight has to match (RECALL-105). The reserved matches
-lead, so that strangers cannot use up the bytes (RECALL-102).
+lead, so that strangers cannot use up the bytes (RECALL-102). An insight comes after its corrections
+and with its objections, or not at all (KNOW-7).
 """
 
 from __future__ import annotations
@@ -18,13 +19,16 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.hooks import MAX_SHOWN_CHARS, open_similarity
 from peer.knowledge.insights import relevance
+from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input
 from peer.knowledge.insights.visibility import is_external
+from peer.knowledge.objections import Objection, append_objections
 from peer.knowledge.settings import MEMORY
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex
+from soma_protocol.messages import Insight
 
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10
@@ -45,32 +49,34 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Turn
     has_insights = knowledge.count_insights(0, newest_row_id)
     is_enabled = peer.settings[MEMORY].shows_insights and has_insights
     nodes = finder.list_candidates(subjects) if is_enabled else []
-    rows = []
-    free_bytes = MAX_INSIGHT_BYTES
-    for node in sorted(nodes, key=lambda node: node.id not in finder.best_team_ids):
-        text = one_line(node.text, MAX_SHOWN_CHARS)
-        if len(text.encode()) <= free_bytes:
-            free_bytes -= len(text.encode()) + _ORIGIN_BYTES
-            author = node.format_author(peer.short_name(node.author))
-            score = None
-            if is_external(peer, node.author):
-                score = round(finder.beliefs.get_reputation(node.author).expectation, 2)
-            rows.append(
-                TurnInsight(
-                    id=node.id,
-                    sender=author,
-                    text=text,
-                    age_s=node.compute_age_s(peer.clock.wall_ms()),
-                    score=score,
-                )
-            )
-    places = {node.id: place for place, node in enumerate(nodes)}
-    rows.sort(key=lambda row: places[row.id])
+    rows = finder.fit(nodes)
     with peer.home.transaction(durable=False):
         record_linked_input(peer, nodes)
         if is_enabled and not load_turn_origin(peer.home).is_confined:  # It has missed some.
             peer.home.state.put(state_keys.BRIEFED_ROW_ID, newest_row_id)
     return rows, len(nodes) - len(rows)
+
+
+def build_row(
+    peer: LocalPeer,
+    node: KnowledgeNode,
+    text: str,
+    objections: Sequence[Objection],
+    score: float | None = None,
+) -> TurnInsight:
+    """Return an insight's row in a briefing, with as much of its text as is given."""
+    body = node.item.body
+    assert isinstance(body, Insight)
+    return TurnInsight(
+        id=node.id,
+        sender=node.format_author(peer.short_name(node.author)),
+        text=text,
+        at_ms=node.at,
+        age_s=node.compute_age_s(peer.clock.wall_ms()),
+        score=score,
+        objections=objections or None,
+        corrects=list(body.supersedes) or None,
+    )
 
 
 class _InsightFinder:
@@ -79,8 +85,11 @@ class _InsightFinder:
     def __init__(self, peer: LocalPeer) -> None:
         self._peer = peer
         self._search = InsightSearch(peer, similarity=open_similarity(peer))
-        self.beliefs = self._search.beliefs
-        self.best_team_ids = set[str]()  # They get their bytes before any linked insight.
+        self._beliefs = self._search.beliefs
+        self._disputes = Disputes(peer)
+        self._copy_ids: dict[str, list[str]] = {}
+        self._corrections: dict[str, list[KnowledgeNode]] = {}
+        self._best_team_ids = set[str]()  # They get their bytes before any linked insight.
 
     def list_candidates(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
         """Return the insights for a briefing."""
@@ -89,24 +98,54 @@ class _InsightFinder:
         rankings = [*map(self._search.rank, [*filter(None, subjects)][:MAX_SUBJECTS])]
         hits = [*filter(None, chain(*zip_longest(*map(select_matches, rankings))))]
         hits.sort(key=lambda hit: -hit.reputation.expectation if hit.is_reserved else 0)
-        nodes = [self._apply_correction(hit.node) for hit in hits]
-        self.best_team_ids = {
+        self._copy_ids = {hit.node.id: [node.id for node in hit.copies] for hit in hits}
+        self._best_team_ids = {
             node.id
-            for node, hit in zip(nodes, hits, strict=True)
+            for hit in hits
+            for node in (hit.node, *self._list_corrections(hit.node))
             if hit.is_reserved and not is_external(peer, node.author)
         }
-        # Being new brings back neither an outranked match nor a copy.
-        outranked = [hit.node for hit in chain(*rankings) if hit.outranked_by]
-        texts = {normalise_text(node.text) for node in (*nodes, *outranked)}
-        nodes += [node for node in self._list_new() if normalise_text(node.text) not in texts]
-        return [*{node.id: node for node in nodes}.values()]
+        nodes = self._apply_corrections([hit.node for hit in hits])
+        # Being new brings back neither an outranked or corrected match nor a copy.
+        others = [*hits, *(hit for hit in chain(*rankings) if hit.outranked_by)]
+        texts = {normalise_text(node.text) for node in (*nodes, *(hit.node for hit in others))}
+        new = [node for node in self._list_new() if normalise_text(node.text) not in texts]
+        return [*{node.id: node for node in (*nodes, *self._apply_corrections(new))}.values()]
 
-    def _apply_correction(self, node: KnowledgeNode) -> KnowledgeNode:
-        """Return a teammate's undisputed correction of an insight, or else the insight."""
-        if not self._peer.home.nodes.get_incoming_links([node.id], ("supersedes",)):
-            return node
-        usable = relevance.select_usable_insights(self._peer, [node], self._search.scope, (), list)
-        return next((entry.correction.node for entry in usable if entry.correction), node)
+    def fit(self, nodes: Sequence[KnowledgeNode]) -> list[TurnInsight]:
+        """Return the rows of those candidates that fit into `MAX_INSIGHT_BYTES`, in their order."""
+        peer = self._peer
+        rows: dict[str, TurnInsight] = {}
+        free_bytes = MAX_INSIGHT_BYTES
+        for node in sorted(nodes, key=lambda node: node.id not in self._best_team_ids):
+            text = one_line(node.text, MAX_SHOWN_CHARS)
+            corrections = self._list_corrections(node)
+            if len(text.encode()) > free_bytes or any(each.id not in rows for each in corrections):
+                continue
+            objections = self._disputes.list_objections(node, self._copy_ids.get(node.id, ()))
+            size = len(append_objections(text, objections).encode())
+            if size <= free_bytes:
+                free_bytes -= size + _ORIGIN_BYTES
+                score = None
+                if is_external(peer, node.author):
+                    score = round(self._beliefs.get_reputation(node.author).expectation, 2)
+                rows[node.id] = build_row(peer, node, text, objections, score)
+        return [rows[node.id] for node in nodes if node.id in rows]
+
+    def _list_corrections(self, node: KnowledgeNode) -> list[KnowledgeNode]:
+        if node.id not in self._corrections:
+            self._corrections[node.id] = self._disputes.list_corrections(
+                node, self._search.scope, self._copy_ids.get(node.id, ())
+            )
+        return self._corrections[node.id]
+
+    def _apply_corrections(self, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Put corrections first. An undisputed one takes the place of what it corrects."""
+        return [
+            node
+            for node in self._disputes.put_corrections_first(nodes, self._list_corrections)
+            if all(map(self._disputes.list_objections, self._list_corrections(node)))
+        ]
 
     def _list_new(self) -> list[KnowledgeNode]:
         """Return teammates' insights since the last successful turn, newest first, but no copy."""
@@ -116,7 +155,7 @@ class _InsightFinder:
         row_ids = peer.home[KnowledgeIndex].list_newest(node_filter, _SCANNED_INSIGHTS)
         nodes = peer.home.nodes.get_by_row_ids(row_ids).values()
         copies = peer.home.nodes.get_sources([node.id for node in nodes])
-        return self.beliefs.select_visible(
+        return self._beliefs.select_visible(
             node
             for node in sorted(nodes, key=lambda node: -node.row_id)
             if node.author != peer.address and not is_external(peer, node.author)

@@ -17,6 +17,7 @@ from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.store import LINKED
 from peer.agents.workspace.store import ProposedChange
 from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows
+from peer.knowledge.objections import Objection
 from soma_protocol.records import field_names, record
 
 
@@ -345,15 +346,21 @@ class TurnInsight(TypedRow):
         id: Its id, for `Turn.rate`.
         sender: Its author.
         text: Its text, which may be cut.
-        age_s: The seconds since it was written.
+        at_ms: The Unix time in milliseconds at which it was written.
+        age_s: The seconds since then.
         score: Only from a linked cluster: its author's reputation, from 0 to 1.
+        objections: Trusted peers' ratings against it, if any.
+        corrects: The ids of the insights that it supersedes, if any.
     """
 
     id: str
     sender: str
     text: str
+    at_ms: int
     age_s: int
     score: float | None = None
+    objections: Sequence[Objection] = ()
+    corrects: Sequence[str] = ()
 
 
 class TurnMemory(TypedRow):

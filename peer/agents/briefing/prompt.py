@@ -53,8 +53,9 @@ from peer.home.agent_facts import load_turn_origin
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import Row, format_count, format_insight_age, format_usd, one_line, truncate
+from peer.home.text import Row, format_count, format_insight_time, format_usd, one_line, truncate
 from peer.home.untrusted import quote_request, quote_untrusted
+from peer.knowledge.objections import append_objections
 from peer.trust.policy import build_classifier
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -507,10 +508,11 @@ def _format_record(row: TopicRecord) -> str:
 
 
 def format_insight(row: TurnInsight) -> str:
-    """Return an insight as quoted data, with its author and age."""
+    """Return an insight as quoted data, with its author, time and objections."""
     score = f" (score {row.score:.2f})" if row.score is not None else ""
-    age = format_insight_age(row.age_s)
-    return quote_untrusted(f"{row.id[:8]} from {row.sender}{score}, {age}: {row.text}")
+    origin = f"{row.id[:8]} from {row.sender}{score}, {format_insight_time(row.at_ms, row.age_s)}"
+    origin += f", corrects {row.corrects[0][:8]}" if row.corrects else ""
+    return quote_untrusted(append_objections(f"{origin}: {row.text}", row.objections))
 
 
 def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:

@@ -9,8 +9,10 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
+from peer.agents.briefing.insights import build_row
 from peer.agents.briefing.models import (
     TurnBriefing,
     TurnBudget,
@@ -30,6 +32,8 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import format_timestamp, truncate
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.hooks import open_similarity
+from peer.knowledge.insights.disputes import Disputes
+from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.search import rank_insights
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.errors import UsageError
@@ -100,14 +104,11 @@ def _select_insights(peer: LocalPeer, question: TurnMessage) -> list[TurnInsight
     hits = rank_insights(
         peer, question.text, keep=keep_exported, limit=MAX_INSIGHTS, similarity=similarity
     )
+    disputes = Disputes(peer, [question.sender])
+    corrections = partial(disputes.list_corrections, scope=build_scope(peer, None))
     return [
-        TurnInsight(
-            id=hit.node.id,
-            sender=peer.name,
-            text=hit.node.text,
-            age_s=hit.node.compute_age_s(peer.clock.wall_ms()),
-        )
-        for hit in hits
+        build_row(peer, node, node.text, disputes.list_objections(node))
+        for node in disputes.put_corrections_first([hit.node for hit in hits], corrections)
     ]
 
 

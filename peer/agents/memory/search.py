@@ -68,8 +68,7 @@ def search_memory(
         limit: The maximum number of results from each agent.
         hybrid: Whether to compare meanings too, if the agent's briefings do.
     """
-    is_user = not (peer.caller.is_agent or get_agent_name(peer.caller))
-    if wanted.topic or not (is_user or _is_own_turn(peer)):
+    if wanted.topic or not may_search_past(peer):
         return []
     conditions = PassageFilter(wanted.kinds, wanted.author or "", wanted.since_ms or 0)
     if is_agent_home(peer.home):
@@ -80,6 +79,11 @@ def search_memory(
         with suppress(HomeError):  # `peer status` reports a damaged agent.
             records += _list_records(agent, text, conditions._replace(kinds=[TURN]), limit, hybrid)
     return sorted(records, key=lambda record: (-len(record.words), -record.at))
+
+
+def may_search_past(peer: LocalPeer) -> bool:
+    """Return whether the caller is the user, or a turn of the agent whose home this is."""
+    return not (peer.caller.is_agent or get_agent_name(peer.caller)) or _is_own_turn(peer)
 
 
 def _is_own_turn(peer: LocalPeer) -> bool:

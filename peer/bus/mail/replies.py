@@ -16,8 +16,9 @@ from peer.bus.mail.sender import load_readable_head
 from peer.home.caller import get_agent_name
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
+from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.validation import check_utf8, validate_text
 from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
@@ -146,12 +147,15 @@ def _publish_answer(
 def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], StoredMessage]:
     """Find the item that a user endorses or disputes, and the recipients of that opinion.
 
-    An opinion on a published item is published. An opinion on a direct answer goes only to its
-    author; endorsing such an answer accepts it. An answer from the peer's own home stands for the
-    item that it repeats.
+    An opinion on a published item is published. An opinion on a direct answer to a published
+    question goes only to its author; endorsing such an answer accepts it. An answer from the peer's
+    own home stands for the item that it repeats.
 
     Returns:
         The recipients and the item.
+
+    Raises:
+        UsageError: The item is a private reply, another direct message or the peer's own.
     """
     message = peer.home.messages.get(prefix)
     is_unsigned = message.audience == peer.address and message.key is None
@@ -163,10 +167,29 @@ def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], Sto
                 return resolve_opinion_target(peer, node.id)
     is_received = not (message.is_local or message.is_internal)
     if message.kind == Answer.kind and message.audience == peer.address and is_received:
+        refuse_private_reply(peer.home, peer.home.nodes.get(message.id))
         return [message.author], message
     if is_from_other_cluster(peer, message) and message.audience == ALL:
         return [ALL], message
     return [ALL], get_publication_by_other_peer(peer, prefix)
+
+
+def is_private_reply(home: Home, node: KnowledgeNode) -> bool:
+    """Return whether an item is a direct answer that belongs to no published question."""
+    if node.kind != Answer.kind or not node.is_direct:
+        return False
+    head = node.item.head
+    parents = home.nodes.get_many([*filter(None, (head.re, head.thread))]).values()
+    return not any(parent.kind == Question.kind and parent.is_public for parent in parents)
+
+
+def refuse_private_reply(home: Home, node: KnowledgeNode | None) -> None:
+    """Raise `UsageError` if an item that is to be treated as an insight is a private reply."""
+    if node and is_private_reply(home, node):
+        raise UsageError(
+            f"{node.id[:8]} is a private reply, and no insight",
+            "reply to it, or publish what you have learned from it",
+        )
 
 
 def is_from_other_cluster(peer: LocalPeer, message: StoredMessage) -> bool:

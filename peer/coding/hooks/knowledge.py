@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.text import one_line
 from peer.knowledge.hooks import CallerContext, KnowledgeHooks, PrivateRecord
 
@@ -11,6 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from contextlib import AbstractContextManager
 
+    from peer.coding.tasks.storage.rows import Task
     from peer.home.caller import Caller
     from peer.home.local_peer import LocalPeer
     from peer.home.storage import Home
@@ -49,17 +51,18 @@ class CodingKnowledgeHooks(KnowledgeHooks):
         repository = find_repository(directory) if directory else None
         return FileHistory(repository.root) if repository else None
 
-    def search_records(self, home: Home, words: Sequence[str]) -> Iterator[PrivateRecord]:
-        """Yield the stored results and failures with any of the words, best and newest first."""
-        from peer.coding.tasks.storage.store import TaskStore
+    def search_records(self, peer: LocalPeer, words: Sequence[str]) -> Iterator[PrivateRecord]:
+        """Yield the results, failures and lessons with any of the words, best and newest first."""
         from peer.coding.tasks.wire.tasks import BUILTIN_METHODS
         from peer.knowledge.insights.team_work import strip_ending
 
         records = []
-        for task in home[TaskStore].list_by_state(("done", "review", "failed")):
+        for task in _list_searchable_tasks(peer):
             kind, text = (
                 ("failure", task.reason) if task.state == "failed" else ("result", task.result)
             )
+            if learned := task.result_metadata.learned:  # Not every lesson is published.
+                text = f"{text or ''}\nLearned: {learned}".lstrip()
             content = f"{task.text} {text} {task.options.labels}".casefold()
             matches = [word for word in words if strip_ending(word.casefold()) in content]
             if text and task.text and task.method not in BUILTIN_METHODS and (matches or not words):
@@ -83,3 +86,17 @@ class CodingKnowledgeHooks(KnowledgeHooks):
         from peer.coding.lessons.learning.lessons import complete_lesson
 
         return complete_lesson(peer, body)
+
+
+def _list_searchable_tasks(peer: LocalPeer) -> list[Task]:
+    """Return the ended tasks that the caller may read. An agent's own are stored on its host."""
+    from peer.coding.tasks.policy.provenance import may_show_task
+    from peer.coding.tasks.storage.store import TaskStore
+
+    states = ("done", "review", "failed")
+    if is_agent_home(peer.home):
+        from peer.coding.tasks.turns.control import list_recallable_tasks
+
+        return [task for task in list_recallable_tasks(peer) if task.state in states]
+    tasks = peer.home[TaskStore].list_by_state(states)
+    return [task for task in tasks if not peer.caller.is_agent or may_show_task(peer, task)]

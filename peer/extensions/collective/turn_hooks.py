@@ -10,8 +10,9 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import TypedRow, format_insight_age, one_line
+from peer.home.text import TypedRow, format_insight_time, one_line
 from peer.home.untrusted import quote_untrusted
+from peer.knowledge.objections import Objection, append_objections
 from peer.knowledge.settings import MEMORY
 from peer.trust.policy import build_classifier
 
@@ -27,11 +28,13 @@ _VOTE_RESULTS = {
 
 
 class DigestInsight(TypedRow):
-    """One of a mentor's insights, with its age in seconds. Its text may be cut."""
+    """One of a mentor's insights, with the fields of a `TurnInsight`. Its text may be cut."""
 
     id: str
     text: str
+    at_ms: int
     age_s: int
+    objections: Sequence[Objection] = ()
 
 
 class Digest(TypedRow):
@@ -123,10 +126,10 @@ def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Digest | None:
 
 
 def _format_digest(digest: Digest) -> str:
-    lines = [
-        quote_untrusted(f"{row.id[:8]}, {format_insight_age(row.age_s)}: {row.text}")
-        for row in digest.insights
-    ]
+    lines = []
+    for row in digest.insights:
+        text = f"{row.id[:8]}, {format_insight_time(row.at_ms, row.age_s)}: {row.text}"
+        lines.append(quote_untrusted(append_objections(text, row.objections)))
     heading = f"You are new here. Your teammate {digest.mentor} has shared:"
     return "\n".join([heading, *lines])
 

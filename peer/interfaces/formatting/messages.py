@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.home.caller import UNNAMED_AGENT
-from peer.home.text import format_insight_age, format_minute
+from peer.home.text import format_insight_time, format_minute
 from peer.interfaces.formatting.output import (
     ID_CHARS,
     MARGIN,
@@ -24,6 +24,7 @@ from peer.interfaces.formatting.output import (
 )
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.knowledge.globs import prefix_scope
+from peer.knowledge.objections import describe_objection
 
 if TYPE_CHECKING:
     from peer.bus.mail.message import Message
@@ -210,22 +211,23 @@ def format_caveats(caveats: tuple[Caveat, ...]) -> list[str]:
 def format_insight(insight: InsightExplanation) -> list[str]:
     """Format an insight with its certainty, author, text, endorsements and disputes."""
     short_id = insight.id[:ID_CHARS]
-    tags = [format_insight_age(insight.age_s), *_list_insight_warnings(insight)]
+    tags = [format_insight_time(insight.at_ms, insight.age_s), *_list_insight_warnings(insight)]
     tags += ["a message to you"] if insight.private else []
     tags += ["about " + " ".join(insight.topics)] if insight.topics else []
     tags += [f"until {format_minute(insight.valid_until)}"] if insight.valid_until else []
     author = _format_sender(insight.sender_label, insight.via)
     header = f"{bold(short_id)}  {insight.certainty:.2f}  {author}  "
     tag_text = f"  ({', '.join(tags)})" if tags else ""
-    header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
+    header += dim(f"{insight.kind}{tag_text}")
     text = prefix_scope(insight.text, insight.paths)
     return [header, *format_quoted_text(text)]
 
 
 def format_search_hit(hit: RecallHit) -> list[str]:
     """Format a search hit with its author, certainty, matched terms, text and replacements."""
-    tags = [hit.at[:10] if hit.certainty is None else format_insight_age(hit.age_s)]
-    tags += [] if hit.reputation is None else [f"score {hit.reputation:.2f}"]
+    is_mail = hit.private and hit.certainty is None
+    tags = [hit.at[:10] if hit.certainty is None else format_insight_time(hit.at_ms, hit.age_s)]
+    tags += [] if hit.reputation is None or is_mail else [f"score {hit.reputation:.2f}"]
     if hit.certainty is not None:
         tags.insert(1, f"certainty {hit.certainty:g}")
     if hit.support or hit.disputes:
@@ -248,6 +250,8 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     if scope:
         lines.append(f"    applies to {sanitize_line(', '.join(scope))}")
     lines += format_quoted_text(prefix_scope(hit.text, hit.paths))
+    for objection in hit.objections:
+        lines += format_quoted_text(describe_objection(objection))
     lines += format_caveats(hit.caveats)
     if hit.hidden_reason and hit.state == "current":
         lines.append(f"    hidden from briefings: {HIDDEN_LABELS[hit.hidden_reason]}")

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from functools import partial
+from heapq import merge
 
 from peer.agents.memory.search import search_memory
 from peer.agents.turns.store import TurnStore
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.hooks import KnowledgeHooks, PathHistory, open_semantic_search
+from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord, open_semantic_search
 from peer.knowledge.insights.curation.caveats import list_caveats
+from peer.knowledge.insights.disputes import Disputes
+from peer.knowledge.insights.models import KnowledgeItem, describe_items
+from peer.knowledge.insights.private_search import RecordFilter
 from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
+from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.scope import describe_caller
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
 from peer.trust.governance.squads import load_own_memberships
@@ -38,6 +44,12 @@ def search_knowledge(
     if (context := describe_caller(home, peer.caller)) and not context.may_read_private:
         query = replace(query, private=False)
     squads = load_own_memberships(home, peer.identity) if home.nodes.has_squad_items() else ()
+
+    def search_records(text: str, wanted: RecordFilter, limit: int) -> Iterator[PrivateRecord]:
+        memories = search_memory(peer, text, wanted, limit, hybrid=hybrid)
+        added = (hooks.search_records(peer, query.words) for hooks in list_hooks(KnowledgeHooks))
+        return merge(memories, *added, key=lambda record: -len(record.words))
+
     search = KnowledgeSearch(
         home,
         peer.address,
@@ -46,10 +58,29 @@ def search_knowledge(
         squads=None if all_squads else squads,
         semantic=open_semantic_search(peer) if hybrid else None,
         history=_open_history(peer),
-        memory=partial(search_memory, peer, hybrid=hybrid),
+        memory=search_records,
         omitted_ids={cause.subject for cause in home[TurnStore].list_causes("pending")},
     )
-    return search.explain_hidden(peer, search.run(query, peer.progress))
+    return search.run_for(peer, query, open_disputes(peer), peer.progress)
+
+
+def open_disputes(peer: LocalPeer) -> Disputes:
+    """Return the objections and corrections that the caller may see."""
+    return Disputes(peer, for_person=not peer.caller.is_agent)
+
+
+def add_corrections(peer: LocalPeer, insights: Sequence[KnowledgeItem]) -> list[KnowledgeItem]:
+    """Return a list of insights for the user, in which each one follows its corrections."""
+    disputes = open_disputes(peer)
+    stored = peer.home.nodes.get_many([insight.id for insight in insights])
+    scope = replace(build_scope(peer, None), any_repository=True)
+    nodes = disputes.put_corrections_first(
+        [stored[insight.id] for insight in insights if insight.id in stored],
+        partial(disputes.list_corrections, scope=scope),
+        are_rivals=lambda disputed, other: False,  # Without a query, nothing relates them.
+    )
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    return describe_items(beliefs, nodes)
 
 
 def _open_history(peer: LocalPeer) -> PathHistory | None:

@@ -12,7 +12,12 @@ from peer.home.validation import validate_topics
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import HIDDEN_LABELS, OPINION_LABELS
 from peer.interfaces.views.insight_usage import describe_usage, list_shown_insights
-from peer.interfaces.views.knowledge import open_provenance, search_knowledge
+from peer.interfaces.views.knowledge import (
+    add_corrections,
+    open_disputes,
+    open_provenance,
+    search_knowledge,
+)
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import Page, PageRequest
@@ -22,6 +27,7 @@ from peer.knowledge.insights.models import KnowledgeItem
 from peer.knowledge.insights.provenance import InsightExplanation
 from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.scope import describe_repository
+from peer.knowledge.objections import describe_objection
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
@@ -51,18 +57,19 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     view = request.query.get("view", "")
     hits: Sequence[KnowledgeItem]
     if view == "learned" and not (query or author):
-        hits = list_learned(peer.local, MAX_LISTED)
+        hits = add_corrections(peer.local, list_learned(peer.local, MAX_LISTED))
     elif view == "shown" and not (query or author):
-        hits = list_shown_insights(peer.local, MAX_LISTED)
+        hits = add_corrections(peer.local, list_shown_insights(peer.local, MAX_LISTED))
     else:
         view = ""
         # Use full-text search only, because the embedding model takes seconds to load.
         kinds = RATED_KINDS if query else ("insight",)  # Agents' answers would bury the insights.
         search = Query(text=query, author=author, kinds=kinds, limit=MAX_HITS, private=True)
         hits = search_knowledge(peer.local, search, hybrid=False).hits
+        hits = [hit for hit in hits if hit.certainty is not None]  # Private replies are mail.
     values: Row = {"query": query, "author": author, "hits": hits, "topics": {}, "open": []}
     values |= {"view": view, "activities": describe_activity(peer.local, [hit.id for hit in hits])}
-    values["hidden_labels"] = HIDDEN_LABELS
+    values |= {"hidden_labels": HIDDEN_LABELS, "objections": _describe_objections(peer, hits)}
     values |= _summarize_usage(peer, hits)
     if not (query or author or view):
         unanswered = _list_open_questions(peer)
@@ -73,6 +80,15 @@ def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     elif author:
         title = f"Insights by {author}"
     return Page("knowledge.html", "Knowledge", title, values)
+
+
+def _describe_objections(peer: Peer, hits: Sequence[KnowledgeItem]) -> dict[str, list[str]]:
+    """Return a line for each objection to the listed insights, by the insight's id."""
+    disputes = open_disputes(peer.local)
+    return {
+        id: [*map(describe_objection, disputes.list_objections(node))]
+        for id, node in peer.home.nodes.get_many([hit.id for hit in hits]).items()
+    }
 
 
 def _summarize_usage(peer: Peer, hits: Sequence[KnowledgeItem]) -> Row:

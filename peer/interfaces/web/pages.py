@@ -17,7 +17,7 @@ from peer.agents.requests.records import list_own_agents
 from peer.agents.requests.store import RequestStore
 from peer.bus.mail.mailbox import Mailbox
 from peer.home.clock import SystemEntropy
-from peer.home.text import format_count, format_insight_age, format_known_cost
+from peer.home.text import format_count, format_insight_time, format_known_cost
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import format_size
 from peer.interfaces.operation import find_operation
@@ -165,7 +165,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
             "Messages": peer.home.messages.count_inbox() - from_agents,
         },
         time_tag=partial(filters.render_time, now_ms),
-        format_insight_age=format_insight_age,
+        format_insight_time=format_insight_time,
         keys=_get_member_keys(peer),
     )
 

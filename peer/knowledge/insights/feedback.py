@@ -17,6 +17,7 @@ from typing import Literal
 from peer.bus.delivery import pushes
 from peer.bus.mail.knowledge_bodies import DEFAULT_REASON
 from peer.bus.mail.publication import queue_publication
+from peer.bus.mail.replies import refuse_private_reply
 from peer.bus.mail.send import Sent, report_duplicate, send_items
 from peer.bus.mail.sender import was_sent_by_earlier_turn
 from peer.home.local_peer import LocalPeer
@@ -86,7 +87,7 @@ def send_feedback(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str = 
 
     Raises:
         NotFoundError: No insight has that id.
-        UsageError: The insight is the peer's own, or it is already rated.
+        UsageError: The insight is the peer's own, a private reply, or already rated.
         HumanNeededError: The peer is halted, or the charter forbids the opinion.
     """
     return next(iter(_rate_insights(peer, prefix, verdict, reason).values()))
@@ -112,6 +113,7 @@ def _rate_insights(
 def _rate_insight(
     peer: LocalPeer, insight: KnowledgeNode, verdict: Verdict, reason: str, *, may_wait: bool
 ) -> Sent:
+    refuse_private_reply(peer.home, insight)
     if insight.author == peer.address:
         raise UsageError(
             f"{insight.id[:8]} was written by this peer; to correct it, share an insight that "

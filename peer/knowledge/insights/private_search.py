@@ -70,6 +70,7 @@ def build_record_fields(entry: PrivateRecord, address: str, now_ms: int) -> Row:
         "text": entry.heading + excerpt,
         "topics": tuple(entry.topics),
         "at": format_timestamp(entry.at),
+        "at_ms": entry.at,
         "age_s": max(now_ms - entry.at, 0) // 1000,
         "confidence": None,
         "certainty": None,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.bus.mail.replies import refuse_private_reply
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import Row, format_timestamp
 from peer.knowledge.insights import models
@@ -77,13 +78,14 @@ class Provenance:
         }
 
     def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[KnowledgeItem]:
-        """Return the newest insights on some topics, or else the newest insights and answers."""
+        """Return the newest insights on some topics, or else the newest published items."""
         if topics:
             nodes = self._knowledge.list_by_topics(topics, max_rows)
         else:
             # Agents write many answers, which therefore get only the room that insights leave.
             nodes = self._knowledge.list_by_author(None, (Insight.kind,), max_rows)
-            nodes += self._knowledge.list_by_author(None, (Answer.kind,), max_rows - len(nodes))
+            answers = self._knowledge.list_by_author(None, (Answer.kind,), max_rows - len(nodes))
+            nodes += [answer for answer in answers if not answer.is_direct]
         return models.describe_items(self._beliefs, nodes)
 
     def list_references(self, insight_id: str) -> list[str]:
@@ -105,6 +107,7 @@ class Provenance:
         node = self.find_by_prefix(prefix)
         if node.kind not in RATED_KINDS:
             raise UsageError(f"{node.id[:8]} has kind {node.kind}; give an insight or an answer")
+        refuse_private_reply(self._beliefs.home, node)
         belief = self._beliefs.compute_beliefs([node])[node.id]
         edges = self._knowledge.get_incoming_links([node.id]).get(node.id, [])
         topics = self._knowledge.get_topics([node.row_id]).get(node.row_id, [])
@@ -173,7 +176,11 @@ class Provenance:
         supporters = frozenset(belief.supporters)
         doubters = frozenset(belief.doubters)
         counted: set[tuple[str, bool]] = set()
+        ratings = sorted(self._knowledge.list_opinions_on([node.id]), key=lambda rating: rating.at)
+        latest = {rating.witness: rating for rating in ratings}
         for edge in edges:
+            if edge.link == "refutes" and edge.author in latest and latest[edge.author].is_positive:
+                continue  # Its author has changed their mind.
             edge_stance = _STANCES.get(edge.link)
             if edge_stance is None or edge.author == node.author:
                 continue  # An author's opinion on its own insight adds no evidence.

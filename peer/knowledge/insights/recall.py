@@ -13,24 +13,24 @@ from dataclasses import dataclass
 from itertools import chain
 
 from peer.home.agent_facts import is_agent_home
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
 from peer.home.text import JsonModel
 from peer.home.validation import check_utf8, parse_duration_ms
 from peer.knowledge.hooks import (
-    KnowledgeHooks,
     PathHistory,
     PrivateRecord,
     Progress,
     SemanticSearch,
 )
-from peer.knowledge.insights import models, private_search, ranking
+from peer.knowledge.insights import models, private_search, ranking, relevance
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
+from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.trust import explain_withheld
 from peer.knowledge.insights.visibility import filter_by_squads
+from peer.knowledge.objections import Objection
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.knowledge.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
@@ -68,6 +68,7 @@ class RecallHit(models.KnowledgeItem):
         replaced_by: The newest insights that supersede it. Those of other authors are only
             proposed corrections.
         caveats: Warnings about removed paths.
+        objections: Trusted peers' ratings against it, with their reasons.
         relevance: How well it matches; the best match by words has 1. None for a private record.
         reputation: Its author's score, from 0 to 1. None for a private record.
         good: The evidence for its author, about 1 for each recent insight that was right.
@@ -92,6 +93,7 @@ class RecallHit(models.KnowledgeItem):
     paths: tuple[str, ...] = ()
     replaced_by: tuple[models.ItemReference, ...] = ()
     caveats: tuple[Caveat, ...] = ()
+    objections: tuple[Objection, ...] = ()
     relevance: float | None = None
     reputation: float | None = None
     good: float | None = None
@@ -206,10 +208,11 @@ class KnowledgeSearch:
             squads: In the owner's search, its squads. The items of all others are left out.
             semantic: The search by meaning, which is combined with the full-text search.
             history: The reader's repository, in which cited paths are looked up.
-            memory: Searches the past of agents, given a text, conditions and a limit.
+            memory: Searches the private records, given a text, conditions and a limit.
             omitted_ids: The items to leave out, such as the question that a turn is answering.
         """
         self._memory = memory
+        self._found: dict[str, SearchHit] = {}  # The shared hits of the last run, by id.
         self._omitted_ids = omitted_ids
         self._semantic = semantic
         self._history = history
@@ -234,6 +237,7 @@ class KnowledgeSearch:
         """
         matches = self._find(query, progress)
         shared = [hit for hit in matches.hits if hit.node.id not in self._omitted_ids]
+        self._found = {hit.node.id: hit for hit in shared}
         with self._home.db.pin_data_version():
             hits = self._build_hits(shared[: query.limit], matches)
         shared_ids = {hit.node.id for hit in shared}
@@ -250,7 +254,65 @@ class KnowledgeSearch:
             method="full-text" if matches.cosines is None else "hybrid",
         )
 
-    def explain_hidden(self, peer: LocalPeer, result: RecallResult) -> RecallResult:
+    def run_for(
+        self, peer: LocalPeer, query: Query, disputes: Disputes, progress: Progress
+    ) -> RecallResult:
+        """Run a search for a reader, with corrections first and the reasons to doubt each hit."""
+        result = self._explain_hidden(peer, self.run(query, progress))
+        matched_ids = {*self._found}
+        with self._home.db.pin_data_version():
+            hits = self._put_corrections_first(peer, query, disputes, result.hits)
+            added_ids = {hit.id for hit in hits} - {hit.id for hit in result.hits}
+            shown = [
+                self._add_objections(hit, disputes) if hit.id in self._found else hit
+                for hit in hits[: query.limit]
+            ]
+        omitted = result.omitted - len(added_ids & matched_ids) + len(hits) - len(shown)
+        return replace(result, hits=tuple(shown), omitted=max(omitted, 0))
+
+    def _add_objections(self, hit: RecallHit, disputes: Disputes) -> RecallHit:
+        found = self._found[hit.id]
+        objections = disputes.list_objections(found.node, [node.id for node in found.copies])
+        return replace(hit, objections=tuple(objections))
+
+    def _put_corrections_first(
+        self, peer: LocalPeer, query: Query, disputes: Disputes, hits: Sequence[RecallHit]
+    ) -> list[RecallHit]:
+        """Move or add the corrections of each hit before it. A filter admits no further ones."""
+        found = self._found
+        by_id = {hit.id: hit for hit in hits}
+        originals = {node.id: hit.node for hit in found.values() for node in hit.nodes}
+        scope = replace(relevance.build_scope(peer, None), any_repository=True)
+        is_filtered = bool(query.topic or query.author or query.since)
+
+        def list_corrections(node: KnowledgeNode) -> list[KnowledgeNode]:
+            if not (hit := by_id.get(node.id)) or not hit.replaced_by:
+                return []
+            replacements = self._home.nodes.get_many([row.id for row in hit.replaced_by])
+            nodes = [other for other in replacements.values() if other.author == node.author]
+            copy_ids = [copy.id for copy in found[node.id].copies]
+            nodes += self._beliefs.select_visible(disputes.list_corrections(node, scope, copy_ids))
+            nodes = [originals.get(other.id, other) for other in nodes]
+            return [other for other in nodes if other.id in originals or not is_filtered]
+
+        def are_rivals(disputed: KnowledgeNode, other: KnowledgeNode) -> bool:
+            hit = found[other.id]
+            floor = ranking.MIN_SHARE_OF_BEST * found[disputed.id].relevance
+            return bool(query.words) and hit.belief.state == "current" and hit.relevance >= floor
+
+        nodes = [found[hit.id].node for hit in hits if hit.id in found]
+        ordered = disputes.put_corrections_first(nodes, list_corrections, are_rivals)
+        if added := [node for node in ordered if node.id not in by_id]:
+            relevances = dict.fromkeys((node.row_id for node in added), 0.0)
+            for hit in ranking.rank_hits(self._beliefs, added, relevances, {}):
+                found.setdefault(hit.node.id, hit)
+            built = self._build_hits([found[node.id] for node in added], _Matches([], 0))
+            by_id |= {hit.id: hit for hit in built}
+        # The private records keep their places.
+        shared = (by_id[node.id] for node in ordered)
+        return [*(next(shared) if hit.id in found else hit for hit in hits), *shared]
+
+    def _explain_hidden(self, peer: LocalPeer, result: RecallResult) -> RecallResult:
         """Return a result of `run` with the `hidden_reason` of each insight, given the reader.
 
         Insights that ratings hide exchange places with the other current ones, and follow them.
@@ -309,13 +371,7 @@ class KnowledgeSearch:
             since_ms=self._parse_since(query),
         )
         hits = list[RecallHit]()
-        for entry in chain(
-            self._memory(query.text, record_filter, query.max_candidates),
-            *(
-                hooks.search_records(self._home, query.words)
-                for hooks in list_hooks(KnowledgeHooks)
-            ),
-        ):
+        for entry in self._memory(query.text, record_filter, query.max_candidates):
             if record_filter.accepts(entry, self._address):
                 trust = round(self._beliefs.get_trust(entry.author or self._address), 3)
                 fields = private_search.build_record_fields(entry, self._address, self._now_ms)
@@ -343,7 +399,9 @@ class KnowledgeSearch:
             since_ms=self._parse_since(query),
             muted=[*list_muted(self._home), *([] if query.topic else [OFFER_TOPIC])],
             # An agent's direct messages are a part of its memory, which has rules of its own.
-            public=self._beliefs.is_restricted or is_agent_home(self._home),
+            public=self._beliefs.is_restricted
+            or is_agent_home(self._home)
+            or not (query.words or query.kinds),
         )
 
     def _list_replacements(self, hit: SearchHit) -> tuple[models.ItemReference, ...]:

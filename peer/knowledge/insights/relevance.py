@@ -88,7 +88,7 @@ class RelevantInsight:
         topics: Its topics.
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
-        correction: A trusted peer's undisputed replacement, which must be shown first.
+        correction: A trusted peer's replacement, which must be shown first.
         is_approved: Whether the user for whom the agent works wrote, imported or endorsed it.
     """
 
@@ -355,7 +355,8 @@ def _build_results(
     for insight in insights:
         correction = None
         if replaced_ids & set(insight.ids):
-            correction = _find_correction(peer, insight, scope, readers)
+            corrections = list_corrections(peer, insight.node, insight.ids, scope, readers)
+            correction = next(iter(corrections), None)
         revision = revisions.get(normalise_text(insight.text))
         if correction is None and revision and _is_outdated_copy(peer, insight, revision):
             correction = revision
@@ -395,18 +396,22 @@ def _is_outdated_copy(peer: LocalPeer, insight: RelevantInsight, revision: Relev
     return is_newer and (revision.repository, revision.squad) == (insight.repository, insight.squad)
 
 
-def _find_correction(
-    peer: LocalPeer, insight: RelevantInsight, scope: Scope, readers: Collection[str]
-) -> RelevantInsight | None:
-    """Return the best supported, undisputed replacement of an insight or of its replacements.
+def list_corrections(
+    peer: LocalPeer,
+    insight: KnowledgeNode,
+    copy_ids: Collection[str],
+    scope: Scope,
+    readers: Collection[str],
+) -> list[RelevantInsight]:
+    """Return the usable replacements of an insight, or else of its replacements, best first.
 
     A person who endorses an outsider's note, or rewords an agent's, has judged only its text. That
     does not replace the declared rules which the note claims to supersede (INJECT-6).
     """
-    is_rule = is_declared_rule(insight.node)
+    is_rule = is_declared_rule(insight)
     knowledge = peer.home[KnowledgeStore]
     may_correct = partial(build_classifier(peer).allows, Action.COUNT_OPINION)
-    ids = set(insight.ids)
+    ids = {insight.id, *copy_ids}
     if is_rule:
         ids = list_approved_ids(peer, [*knowledge.get_many(ids).values()])
     for _ in range(MAX_CORRECTION_DEPTH):
@@ -415,16 +420,17 @@ def _find_correction(
         nodes = knowledge.get_many(ids).values()
         replacements = [node for node in nodes if not is_rule or may_correct(node.author)]
         usable = _select_usable(peer, replacements, scope, readers) if ids else []
-        for correction in sorted(usable, key=lambda entry: not entry.is_approved):
-            is_new_text = normalise_text(correction.text) != normalise_text(insight.text)
-            if is_new_text and not correction.belief.contested:
-                return correction
+        text = normalise_text(insight.text)
+        if corrections := [entry for entry in usable if normalise_text(entry.text) != text]:
+            return sorted(
+                corrections, key=lambda entry: (entry.belief.contested, not entry.is_approved)
+            )
         # An outsider could otherwise tie the correction of its own insight to any other one.
         ids = {node.id for node in replacements if may_correct(node.author)}
         ids |= {node.id for node in filter_trustworthy(peer, replacements)}
         if is_rule:
             ids &= list_approved_ids(peer, replacements)
-    return None
+    return []
 
 
 def _select_usable(

@@ -56,7 +56,7 @@ from peer.trust.policy import (
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
-Objection = Literal["untrusted", "discredited", "outdated", "disputed", "unverified"]
+HiddenReason = Literal["untrusted", "discredited", "outdated", "disputed", "unverified"]
 
 
 def filter_trustworthy(
@@ -88,7 +88,7 @@ def _admit_local(
 def _drop_withheld_copies(
     peer: LocalPeer, nodes: list[KnowledgeNode], scorer: ReputationScorer
 ) -> list[KnowledgeNode]:
-    def find_withheld(sources: Sequence[KnowledgeNode]) -> dict[str, Objection]:
+    def find_withheld(sources: Sequence[KnowledgeNode]) -> dict[str, HiddenReason]:
         unmuted = filter_unmuted(peer.home, sources)
         admitted = _admit_local(peer, unmuted, scorer, Action.SHOW_INSIGHT)
         admitted += _admit_linked(peer, unmuted, scorer)
@@ -101,8 +101,8 @@ def _drop_withheld_copies(
 def _inherit_objections(
     peer: LocalPeer,
     nodes: Sequence[KnowledgeNode],
-    find_objections: Callable[[Sequence[KnowledgeNode]], dict[str, Objection]],
-) -> dict[str, Objection]:
+    find_objections: Callable[[Sequence[KnowledgeNode]], dict[str, HiddenReason]],
+) -> dict[str, HiddenReason]:
     """Return the objection to a source of each copy that fails rule 6, by the copy's id."""
     source_ids = peer.home.nodes.get_sources([node.id for node in nodes])
     if not source_ids:
@@ -140,7 +140,7 @@ def _has_credible_writers(scorer: ReputationScorer, action: Action, node: Knowle
 
 def explain_withheld(
     peer: LocalPeer, insights: Sequence[KnowledgeNode], scorer: ReputationScorer
-) -> dict[str, Objection]:
+) -> dict[str, HiddenReason]:
     """Return the reason for each insight that the rules keep out of briefings, by its id.
 
     For a user's peer, these are the briefings of an own agent that reads linked insights and has
@@ -152,7 +152,7 @@ def explain_withheld(
 
 def _explain_own_objections(
     peer: LocalPeer, scorer: ReputationScorer, insights: Sequence[KnowledgeNode]
-) -> dict[str, Objection]:
+) -> dict[str, HiddenReason]:
     action = Action.SHOW_INSIGHT
     linked = {node.author for node in insights if _is_linked(peer, node)}
     admitted = _find_admitted_authors(scorer, linked)
@@ -283,7 +283,7 @@ def _find_objections(
     has_trusted_author: Callable[[KnowledgeNode], bool],
     *,
     for_turn: bool,
-) -> dict[str, Objection]:
+) -> dict[str, HiddenReason]:
     """Return the first rule that each insight fails, by its id. The others are left out."""
     if not insights:
         return {}
@@ -302,7 +302,7 @@ def _find_objections(
         is_by_person = for_turn and not dispute.is_feedback
         return is_by_person and may_declare_rules(peer, dispute.witness, peer.address)
 
-    def find_objection(insight: KnowledgeNode) -> Objection | None:
+    def find_objection(insight: KnowledgeNode) -> HiddenReason | None:
         writers = list_writers(insight)
         if decide(action, map(classifier.classify, writers)) == Verdict.DENY:
             return "untrusted"
@@ -383,7 +383,7 @@ def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[Kn
     if they are disputed. A copy is found only if its sources are (KNOW-113).
     """
 
-    def find_withheld(sources: Sequence[KnowledgeNode]) -> dict[str, Objection]:
+    def find_withheld(sources: Sequence[KnowledgeNode]) -> dict[str, HiddenReason]:
         admitted = _admit_to_search(peer, filter_unmuted(peer.home, sources))
         return {source.id: "untrusted" for source in sources if source not in admitted}
 

@@ -6,6 +6,7 @@ A match that a person's home finds later is a message within that home, which ci
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.bus.mail.knowledge_bodies import add_local_topic
@@ -20,9 +21,12 @@ from peer.bus.mail.send import (
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import format_insight_date, truncate
+from peer.home.text import format_insight_time, truncate
 from peer.knowledge.handlers import MATCH_LABEL, MAX_INSIGHT_CHARS, quote_insight
+from peer.knowledge.insights.disputes import Disputes
+from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.scope import check_own_squad
+from peer.knowledge.objections import append_objections
 from peer.knowledge.questions.findings import CLOSE_COVERAGE, QuestionMatches, reaches_links
 from peer.knowledge.questions.linked import list_upward_bridges
 from peer.knowledge.questions.lookup import list_matching_insights
@@ -114,9 +118,12 @@ def store_findings(
     options = ItemOptions(re=question_id, thread=question_id, depth=1)
     note = compose_item(peer, Note(text=summary), options)
     now_ms = peer.clock.wall_ms()
-    for node in matches:
-        source = f"insight {node.id[:8]}, {format_insight_date(node.at)}"
+    disputes = Disputes(peer)
+    corrections = partial(disputes.list_corrections, scope=build_scope(peer, None))
+    for node in disputes.put_corrections_first([*matches], corrections):
+        source = f"insight {node.id[:8]}, {format_insight_time(node.at)}"
         text = f"{MATCH_LABEL} {truncate(node.text, MAX_INSIGHT_CHARS)} ({source})"
+        text = append_objections(text, disputes.list_objections(node))
         head = replace(note.head, author=node.author, kind=Answer.kind, at=node.at)
         quotation = build_item(head, Answer(text=text, insights=(node.id,)))
         peer.home.received.add_direct(quotation, peer.address, now_ms)

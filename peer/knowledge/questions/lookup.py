@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_insight_date
+from peer.home.text import format_insight_time
+from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.relevance import RelevantInsight, Scope, TextMatches, match_insights
 from peer.knowledge.insights.search import MAX_MATCHES
+from peer.knowledge.objections import describe_objection
 from peer.trust.governance.squads import list_memberships
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question
@@ -62,6 +64,14 @@ def _prepare_quotation(
     # A quotation would show a copy to a reader from which its source is withheld (KNOW-113).
     if readers and peer.home.nodes.get_sources([insight.node.id]):
         return None
+    # A reader's own guards would not recognise a private reason within another peer's answer.
+    objections = Disputes(peer, readers).list_objections(
+        insight.node, insight.ids, public_only=bool(readers)
+    )
     return FoundInsight(
-        insight.node.item, insight.belief, insight.authors, format_insight_date(insight.node.at)
+        insight.node.item,
+        insight.belief,
+        insight.authors,
+        format_insight_time(insight.node.at),
+        tuple(map(describe_objection, objections)),
     )

@@ -72,7 +72,9 @@ def test_prompt_gets_a_relevant_insight_once_per_conversation(
     insight_id = team.share()
     assert team.submit("Rename the sidebar component.") == ""
     context = team.submit()
-    assert re.search(rf"Insight {insight_id} from scout, (just now|.* ago):\n\| {FACT}", context)
+    assert re.search(
+        rf"Insight {insight_id} from scout, [-\d :.]+, (just now|.* ago):\n\| {FACT}", context
+    )
     team.share(author=team.librarian)
     assert team.submit() == "", "an equal text is not new"
     assert FACT in team.submit(session_id="second")

@@ -27,7 +27,7 @@ from peer.coding.tasks.operations import task as operations
 from peer.coding.tasks.operations.do import TaskOptions, do
 from peer.coding.tasks.operations.task import get_task
 from peer.coding.tasks.policy.workers import is_worker
-from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.rows import ResultMetadata, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission import submit
 from peer.coding.tasks.submission.commands import submit_command
@@ -123,6 +123,23 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     trace = trace_request(team[OWNER], asked)
     assert trace is not None
     assert (trace.state, trace.turn_count, trace.cost) == ("done", 2, 0.25)
+
+
+@pytest.mark.costly
+def test_lesson_is_found_by_the_agent_and_its_owner_but_is_not_published(team: Team) -> None:
+    """TEAM-80."""
+    lesson = "The ledger export skips credit notes."
+    task_id = add(team, "Count the invoices")
+    outcome = AttemptOutcome(result="12", metadata=ResultMetadata(learned=lesson))
+    run_slot(team[OWNER], 0, lambda peer, task: outcome)
+    assert (
+        lesson
+        in act(team, lambda turn: control.get_task(turn.peer.local, task_id)).details["outcome"]
+    )
+    team.run(3)
+    for hits in (act(team, lambda turn: turn.search("credit")), team.api().recall("credit").hits):
+        assert [hit.id for hit in hits if lesson in hit.text] == [task_id]
+    assert not homes.list_written(team[OWNER], "insight")
 
 
 @pytest.mark.costly

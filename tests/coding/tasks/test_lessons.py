@@ -142,6 +142,8 @@ def test_repeated_empty_and_private_lessons_are_not_published() -> None:
         submit.add_task(core, "Repair the valve.", options=TaskOptions(private=is_private))
         finish_tasks(core, lesson=lesson)
     assert [lesson["text"] for lesson in list_lessons(core)] == [LESSON]
+    [hit] = recall(core, "hush")
+    assert (hit.kind, hit.private, hit.text.splitlines()[-1]) == ("result", True, "Learned: Hush")
 
 
 def test_lesson_is_published_although_announcements_are_off() -> None:

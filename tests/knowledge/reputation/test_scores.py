@@ -266,7 +266,7 @@ def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
 def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author() -> None:
     """ASKED-5, REP-1."""
     network = make_trusting_network("core", "scout", "smith")
-    question_id = network.send("core", "scout", Question(text="why?", topics=("metal",))).ids[0]
+    question_id = network.send("core", "all", Question(text="why?", topics=("metal",))).ids[0]
     network.run_rounds(1)
     send_reply(network.peers["scout"], question_id, "because")
     network.run_rounds(1)

@@ -8,7 +8,8 @@ from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.storage.rows import ResultMetadata
 from peer.coding.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
+from peer.interfaces.views.knowledge import search_knowledge
+from peer.knowledge.insights.recall import Query, RecallHit
 from tests.support.homes import tasks as homes
 
 LESSON = "Damp valves stick unless they are greased."
@@ -22,9 +23,8 @@ def finish_tasks(peer: LocalPeer, result: str = "Repaired.", lesson: str = LESSO
 
 def recall(peer: LocalPeer, text: str, **fields: Any) -> tuple[RecallHit, ...]:
     """Return the hits of the owner's full-text search."""
-    search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
     query = Query(text=text, private=True, **fields)
-    return search.run(query, ignore_progress).hits
+    return search_knowledge(peer, query, hybrid=False, all_squads=True).hits
 
 
 def list_lessons(peer: LocalPeer) -> list[dict[str, Any]]:

@@ -28,6 +28,7 @@ from peer.interfaces.formatting.messages import format_search_hit
 from peer.interfaces.mcp.runner import check_range
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.knowledge.hooks import open_semantic_search
+from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.scope import describe_scope
 from peer.knowledge.insights.trust import filter_for_agent
@@ -73,7 +74,8 @@ class TaskSearch:
             history=open_task_history(peer.local, task),
         )
         request = Query(text=query, limit=check_range("limit", limit, 1, MAX_HITS))
-        hits = search.run(request, ignore_progress).hits
+        disputes = Disputes(peer.local, list_readers(peer.local, task))
+        hits = search.run_for(peer.local, request, disputes, ignore_progress).hits
         feedback.record_shown_insights(peer.local, task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
         for hit in hits:

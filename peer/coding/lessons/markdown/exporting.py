@@ -13,17 +13,19 @@ import json
 import os
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import JsonModel, format_timestamp, one_line
+from peer.home.text import JsonModel, format_insight_time, one_line
 from peer.knowledge.globs import prefix_scope
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.models import label_author
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
+from peer.knowledge.objections import Objection, append_objections
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.trust.governance.muting import is_muted
@@ -75,13 +77,15 @@ def export_insights(peer: LocalPeer, directory: str) -> ExportResult:
     untrusted_count = 0
     agent_peer = peer if peer.caller.is_agent else None
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), agent_peer)
+    disputes = Disputes(peer)
     for nodes in _iter_current_insights(peer, beliefs):
         selected = filter_trustworthy(peer, nodes, Action.EXPORT_INSIGHT)
         untrusted_count += len(nodes) - len(selected)
         for node in selected:
             body = node.item.body
             assert isinstance(body, Insight)
-            section = _format_section(node, body, label_author(beliefs, node))
+            objections = disputes.list_objections(node)
+            section = _format_section(node, body, label_author(beliefs, node), objections)
             sections[body.repository, body.squad].append(section)
     names = _name_files(list(sections))
     try:
@@ -160,10 +164,12 @@ def _format_header(name: str, scope: _Scope) -> str:
     return f"{_format_opening(name)}{scope_text}---\n\n# Insights\n\n{_INTRODUCTION}"
 
 
-def _format_section(node: KnowledgeNode, body: Insight, author: str) -> str:
-    details = [format_timestamp(node.at)[:10], *(f"`{topic}`" for topic in body.topics)]
+def _format_section(
+    node: KnowledgeNode, body: Insight, author: str, objections: Sequence[Objection]
+) -> str:
+    details = [format_insight_time(node.at), *(f"`{topic}`" for topic in body.topics)]
     globs = body.triggers.paths if body.triggers else ()
-    text = _MENTION.sub(r"\\@", prefix_scope(body.text, globs))
+    text = _MENTION.sub(r"\\@", append_objections(prefix_scope(body.text, globs), objections))
     lines = [
         f"## {node.id[:8]} from {one_line(author, 200)}",
         f"<!-- peer insight {node.id} -->",

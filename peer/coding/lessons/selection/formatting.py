@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.coding.lessons.selection.situation import PromptEntry
-from peer.home.text import format_insight_age, one_line
+from peer.home.text import format_insight_time, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.globs import describe_globs, prefix_scope
 from peer.knowledge.insights.beliefs import ID_CHARS
@@ -51,7 +51,7 @@ def format_insight(
         marks: Warnings to add to the origin.
         now_ms: The local wall clock.
     """
-    age = format_insight_age(insight.node.compute_age_s(now_ms))
+    age = format_insight_time(insight.node.at, insight.node.compute_age_s(now_ms))
     origin = ", ".join([_describe_origin(insight), age, *marks])
     text = prefix_scope(insight.text.strip(), insight.globs)
     return f"{origin}:\n{quote_insight_text(text, insight.repository, repository)}"

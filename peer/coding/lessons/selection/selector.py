@@ -25,9 +25,12 @@ from peer.coding.lessons.storage.shown_insights import ShownInsightStore
 from peer.coding.lessons.triggers.paths import list_cited_paths
 from peer.engines.interface.mentions import measure_escaped_bytes
 from peer.home.local_peer import LocalPeer
+from peer.home.untrusted import quote_untrusted
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.curation.caveats import append_caveats, list_caveats
+from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.relevance import MAX_TEXT_CHARS, RelevantInsight
+from peer.knowledge.objections import describe_objection
 from peer.knowledge.settings import MEMORY
 from soma_protocol.records import replace
 
@@ -137,7 +140,7 @@ class _SelectionBuilder:
         self._now_ms = peer.clock.wall_ms()
         store = peer.home[ShownInsightStore]
         self._situation = situation
-        self._annotator = Annotator(situation)
+        self._annotator = Annotator(peer, situation)
         self._seen = store.list_digests(situation.conversation)
         self._entries: list[PromptEntry] = []
         self._omitted: list[tuple[RelevantInsight, Trigger]] = []
@@ -281,9 +284,10 @@ def digest_text(text: str, globs: Sequence[str] | None = None) -> str:
 
 
 class Annotator:
-    """Checks the entries of one selection for removed paths."""
+    """Checks the entries of one selection for objections and removed paths."""
 
-    def __init__(self, situation: Situation) -> None:
+    def __init__(self, peer: LocalPeer, situation: Situation) -> None:
+        self._disputes = Disputes(peer, situation.readers)
         self._history = situation.history
         if situation.root and not situation.is_task:
             self._history = FileHistory(situation.root, repository=situation.scope.repository)
@@ -291,5 +295,7 @@ class Annotator:
     def add_caveats(self, entry: PromptEntry) -> PromptEntry:
         """Return an entry with its warnings."""
         node = entry.insight.node
+        objections = self._disputes.list_objections(node, entry.insight.ids)
+        lines = [entry.text, *(quote_untrusted(describe_objection(row)) for row in objections)]
         caveats = list_caveats(node, self._history)
-        return replace(entry, text=append_caveats(entry.text, node.id, caveats))
+        return replace(entry, text=append_caveats("\n".join(lines), node.id, caveats))

@@ -419,7 +419,8 @@ def describe_result(agent: LocalPeer, host: LocalPeer, task: Task) -> str:
         return task.question or task.reason
     is_unmerged = task.code.landed and not task.is_merged
     remark = "(Its commits wait until your owner merges them.)\n" if is_unmerged else ""
-    return remark + (task.result or "")
+    learned = task.result_metadata.learned
+    return remark + (task.result or "") + (f"\nLearned: {learned}" if learned else "")
 
 
 def may_read_task(agent: LocalPeer, host: LocalPeer, task: Task) -> bool:

@@ -17,7 +17,7 @@ from peer.home.agent_facts import exports_insights, is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_insight_age, one_line
+from peer.home.text import format_insight_time, one_line
 from peer.home.untrusted import quote_untrusted
 from peer.home.validation import validate_text
 from peer.interfaces.formatting.messages import format_quoted_text
@@ -165,9 +165,9 @@ def describe_earlier_insights(peer: LocalPeer, sent: Sent, text: str, option: st
     ):
         yield "These insights of yours are similar, and still current:"
         for node in similar:
-            age = format_insight_age(node.compute_age_s(peer.clock.wall_ms()))
+            time = format_insight_time(node.at, node.compute_age_s(peer.clock.wall_ms()))
             yield quote_untrusted(
-                f"{node.id[:ID_CHARS]}, {age}: {one_line(node.text, _PREVIEW_CHARS)}"
+                f"{node.id[:ID_CHARS]}, {time}: {one_line(node.text, _PREVIEW_CHARS)}"
             )
         yield f"If one no longer holds, share the same text again with {option}."
 
@@ -257,14 +257,14 @@ def rate(
     `outdated` does not lower the author's reputation. An agent's rating has less weight and makes
     no convention.
 
-    Note: If the item is an answer that was sent directly to you, only its author is told.
+    Note: For an answer to your `peer knowledge ask`, only its author is told.
 
     Args:
         reason: Why it is wrong or outdated.
 
     Raises:
         NotFoundError: The id is unknown.
-        UsageError: The item is neither an answer nor another peer's publication.
+        UsageError: The item is neither such an answer nor another peer's publication.
     """
     if get_agent_name(peer.caller):
         return report_sent(send_feedback(peer, id, verdict, reason))

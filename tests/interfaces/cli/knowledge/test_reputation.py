@@ -69,7 +69,7 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     peer: PeerCli,
 ) -> None:
     """ASKED-5."""
-    asked = peer("send", "core", "why?", "--kind", "question", "--as", "scout").stdout.strip()
+    asked = peer("knowledge", "ask", "why?", "--as", "scout").stdout.strip()
     peer.tick_all()
     result = peer("message", "reply", asked, "because", "--as", "core")
     assert "scout" in result.stderr, "the output names the recipient"
