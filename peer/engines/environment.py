@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
 
 RECORD_FILE = "environment.json"  # In the home.
+PRIVATE_NAMES_VARIABLE = "PEER_PRIVATE_NAMES"  # The variables that are one agent's own logins.
 # These are never made absolute, even if the current directory has a file with that name.
 _NON_PATH_NAMES = (*PROXY_VARIABLES, "GIT_SSH", "GIT_SSH_COMMAND")
 # These name sockets that end with the user's login session.
@@ -206,6 +207,7 @@ def build_user_environment(home: str) -> dict[str, str]:
 
     record = _load_record(home)
     dropped = {*AGENT_MARKERS, *_TERMINAL_NAMES, *_list_session_variables()}
+    dropped |= {PRIVATE_NAMES_VARIABLE, *os.environ.get(PRIVATE_NAMES_VARIABLE, "").split()}
     if is_called_by_agent() and record.general:  # Only values that a user's shell has had remain.
         names = {*_CONNECTION_NAMES, *_GENERAL_NAMES, *_classify_variables(None)}
         dropped |= {name for name in names & os.environ.keys() if not _is_seen(name, record)}

@@ -23,6 +23,7 @@ from peer.engines.settings import WORK
 from peer.home.config.toml_source import locate_field
 from peer.home.findings import Findings, finding_critical
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import get_home_root, get_identity_dir
 from peer.platform.drives import is_inside
 from soma_protocol.errors import UsageError
 
@@ -117,7 +118,10 @@ def _describe_folders(config: AgentConfig) -> Iterator[str]:
 def list_engine_warnings(config: AgentConfig, request: AgentRequest) -> Iterator[str]:
     """Yield the problems with the logins and prices of engines, and the ports of servers."""
     if request.changes(config, "engine") or _list_routines_with_new_engines(config, request):
-        yield from list_login_warnings(request.host, config)
+        peer = request.host
+        home, address = get_home_root(peer.folder or ""), peer.full_address(request.name)
+        folder = get_identity_dir(home, "peers", address, peer.identity.network)
+        yield from list_login_warnings(peer, config, request.name, folder)
     for name, model in map(parse_engine, config.all_engines):
         if not find_engine_problem(request.host, name):
             engine = get_engine(request.host, name)

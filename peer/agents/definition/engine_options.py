@@ -6,9 +6,11 @@ import os
 from collections.abc import Iterable, Iterator
 
 from peer.agents.definition.config import AgentConfig
+from peer.agents.definition.engine_logins import describe_shell_login, load_logins, use_logins
 from peer.engines.interface.framework import FrameworkEngine
 from peer.engines.providers import describe_disabled_provider, list_providers
 from peer.engines.sandbox.environment import select_variables
+from peer.engines.selection.billing import list_withheld_keys
 from peer.engines.selection.candidate import Candidate
 from peer.engines.selection.engines import get_engine, lacks_login
 from peer.engines.selection.login_exposure import (
@@ -66,15 +68,35 @@ def check_engines(host: LocalPeer, entries: Iterable[str]) -> None:
             raise UsageError(f"{name} is told no model", f"name it in the setting engines.{name}")
 
 
-def list_login_warnings(host: LocalPeer, config: AgentConfig) -> Iterator[str]:
-    """Yield a warning for each engine whose login is missing or exposed. This runs its program."""
+def list_login_warnings(host: LocalPeer, config: AgentConfig, agent: str, folder: str) -> list[str]:
+    """Return a warning for each engine whose login is missing or exposed. This runs its program.
+
+    Args:
+        host: The agent's host.
+        config: Its configuration.
+        agent: Its name.
+        folder: Its identity directory, which need not exist.
+    """
+    with use_logins(folder):
+        return [*_find_login_problems(host, config, agent, {*load_logins(folder)})]
+
+
+def _find_login_problems(
+    host: LocalPeer, config: AgentConfig, agent: str, stored: set[str]
+) -> Iterator[str]:
     for name, model in map(parse_engine, config.all_engines):
         if find_engine_problem(host, name):
             continue
         if problem := _find_framework_problem(host, config, name, model):
             yield problem
-        elif lacks_login(host, name):
-            yield f"{name} is not logged in; run `{get_engine(host, name).login_command}`"
+            continue
+        if problem := describe_shell_login(host, agent, name, stored):
+            yield problem
+        if lacks_login(host, name):
+            engine = get_engine(host, name)
+            keys = " and ".join(list_withheld_keys(host, engine))
+            option = keys and f", or allow the use of {keys} with `peer config set api.paid yes`"
+            yield f"{name} is not logged in; run `{engine.login_command}`{option}"
         elif not config.is_unconfined and exposes_login(host, name, model):
             yield f"{name} has its login in the sandbox, where the agent can read it"
 

@@ -69,7 +69,7 @@ def lacks_login(peer: LocalPeer, name: str) -> bool:
     engine = get_engine(peer, name)
     withheld = list_withheld_keys(peer, engine)
     has_key = (set(engine.paid_keys) - set(withheld)) & engine.login_environment().keys()
-    if has_key or engine.uses_custom_endpoint():
+    if has_key or (engine.uses_custom_endpoint() and not engine.always_needs_login):
         return False
     connectors = (connector for connector in list_connectors() if connector.name == name)
     return any(is_logged_out(connector, dict.fromkeys(withheld, "")) for connector in connectors)

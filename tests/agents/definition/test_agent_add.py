@@ -48,7 +48,7 @@ def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypa
     """HOSTED-4."""
     monkeypatch.setattr(definition, "find_sandbox_problem", lambda host: None)
     monkeypatch.setattr(definition, "check_engines", lambda host, engines: None)
-    monkeypatch.setattr(definition, "list_login_warnings", lambda host, config: ())
+    monkeypatch.setattr(definition, "list_login_warnings", lambda *_: ())
     directory = laptop.base / "clerk"
     directory.mkdir()
     (directory / "agent.py").write_text("def turn(turn): ...\n")
@@ -82,7 +82,7 @@ def file(laptop: Machine, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the definition of `clerk`, which has the default engine and a sandbox."""
     monkeypatch.setattr(definition, "find_sandbox_problem", lambda host: None)
     monkeypatch.setattr(definition, "check_engines", lambda host, engines: None)
-    monkeypatch.setattr(definition, "list_login_warnings", lambda host, config: ())
+    monkeypatch.setattr(definition, "list_login_warnings", lambda *_: ())
     monkeypatch.setattr(engine_options, "choose_default_engine", lambda host: "claude")
     laptop(*ADD, "clerk", "the team/clerk", "--yes")
     return laptop.base / "the team/clerk/agent.toml"

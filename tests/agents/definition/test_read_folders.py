@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.costly, pytest.mark.posix]
 def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """Return a machine with the sandboxed agents `clerk` and `other`."""
     monkeypatch.setattr(definition, "find_sandbox_problem", lambda peer: None)
-    monkeypatch.setattr(definition, "list_login_warnings", lambda host, config: ())
+    monkeypatch.setattr(definition, "list_login_warnings", lambda *_: ())
     monkeypatch.setattr(engine_options, "find_engine_problem", lambda host, name: "")
     machine = create_laptop(tmp_path, monkeypatch)
     machine.env["HOME"] = str(machine.base / "user")

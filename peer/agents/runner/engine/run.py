@@ -16,6 +16,7 @@ from functools import cache, partial
 from peer.agents.briefing.background import has_background
 from peer.agents.briefing.models import TurnBriefing, decode_briefing
 from peer.agents.briefing.prompt import split_briefing
+from peer.agents.definition.engine_logins import describe_shell_login, suggest_login, use_logins
 from peer.agents.definition.engine_options import (
     find_answer_problem,
     find_engine_problem,
@@ -35,7 +36,6 @@ from peer.agents.runner.protection import (
 )
 from peer.agents.turns.store import REJECTED, TurnResult
 from peer.agents.workspace.reader import Workspace
-from peer.engines.environment import load_account
 from peer.engines.interface.engine import Engine, EngineEvent
 from peer.engines.interface.error_kinds import classify_message
 from peer.engines.providers import list_providers
@@ -43,7 +43,7 @@ from peer.engines.sandbox.paths import has_prefix
 from peer.engines.sandbox.policy import Sandbox
 from peer.engines.sandbox.probe import find_sandbox_problem, has_passed_probe
 from peer.engines.selection.candidate import Candidate
-from peer.engines.selection.engines import get_engine, list_missing_secrets, pause_engine
+from peer.engines.selection.engines import get_engine, pause_engine
 from peer.engines.selection.status import (
     clear_cooldown,
     format_cooldown_name,
@@ -88,6 +88,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         )
     ]
     with override_environment({"PATH": os.pathsep.join(search_path)}), ExitStack() as stack:
+        stack.enter_context(use_logins(folder))
         if not _may_defer_probe(turn) and (problem := _describe_sandbox_problem(turn)):
             return _postpone(problem)
         workspace = Workspace(directory)
@@ -247,12 +248,8 @@ class _EngineChain:
         if reserve := get_reserve_pause(host, name):
             return _postpone(reserve[1], reserve[0])
         # The program would fall back to a stored login, which may be another account.
-        absent = [*load_account(host, "").secrets.keys() - os.environ.keys()]
-        if missing := list_missing_secrets(host, name, get_engine(host, name), absent):
-            return _postpone(
-                f"{name} needs {' and '.join(missing)}, which only your shell has; store the login "
-                f"in {name}'s own settings"
-            )
+        if problem := describe_shell_login(host, turn.peer.name, name, {*os.environ}):
+            return _postpone(problem)
         return None
 
     def _run_engine(self, candidate: Candidate) -> TurnResult:
@@ -321,7 +318,8 @@ class _EngineChain:
             return TurnResult(error=f"{name} failed: {event.error}")
         cause = one_line(event.error, _MAX_CAUSE_CHARS)
         if kind == "login":
-            remedy = f"run `{engine.login_command}`" if engine.login_command else "log it in"
+            agent = self._turn.peer
+            remedy = suggest_login(self._turn.host, agent.name, agent.folder, name)
             return _postpone(f"{name} is not logged in; {remedy} ({cause})")
         if kind == "usage_limit":
             options = " ".join(

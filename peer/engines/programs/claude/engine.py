@@ -130,6 +130,7 @@ class ClaudeEngine(Engine):
     protects_git_directory = True
     install_hint = "npm install -g @anthropic-ai/claude-code"
     login_command = "claude auth login"
+    always_needs_login = True
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
     def __init__(self) -> None:
