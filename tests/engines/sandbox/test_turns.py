@@ -126,6 +126,14 @@ def test_command_engine_answers_and_its_killed_turn_leaves_nothing(clerk: Engine
     assert clerk.read_inbox() == {"answer": "FOXTROT"}
 
 
+def test_peer_status_in_the_sandbox_names_the_tool(clerk: EngineAgent) -> None:
+    program = install_program(clerk.account, "plain", '#!/bin/sh\npeer status 2>&1; echo "exit $?"')
+    clerk.run("config", "set", "engines.plain", str(program))
+    clerk.add("--engine", "plain")
+    clerk.ask()
+    assert clerk.read_inbox()["answer"].endswith("use the tool team\nexit 6")
+
+
 def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     agent = fake_acp_agent.FakeAcpAgent(clerk.directory)
     steps: list[Json] = [{"say": "FOXTROT"}]

@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
@@ -30,7 +31,26 @@ from peer.home.agent_facts import find_host_folder, is_agent_home
 from peer.home.storage import open_home_in
 from peer.home.storage.paths import get_home_root, list_identities
 from peer.home.version import PACKAGE_ROOT
+from peer.platform.shell import quote_posix
 from soma_protocol.records import replace
+
+# The sandbox hides the home, so the real command could only fail, with advice that is for a user.
+_PEER_COMMAND = """\
+#!/bin/sh
+case "$1 $2" in
+  "status "*|"agent list"|"agent show"|"member list"|"network show") use="the tool team" ;;
+  "send "*) use="the tool send_message" ;;
+  "message reply") use="the tool reply" ;;
+  "inbox "*|"message show") use="the tool read_message; your briefing has your new messages" ;;
+  "request "*) use="the tool requests" ;;
+  "knowledge add") use="the tool share_insight" ;;
+  "knowledge "*) use="the tool recall" ;;
+  "call "*) use="the connection's own tool" ;;
+  *) use="your tools, such as team, or ask your owner" ;;
+esac
+echo "peer: this command does not work in an agent's sandbox; use $use" >&2
+exit 6
+"""
 
 
 def list_private_files(turn: RunningTurn) -> list[str]:
@@ -94,9 +114,19 @@ def open_turn_sandbox(
     ) as sandbox:
         yield replace(
             sandbox,
+            startup=f"{sandbox.startup}\n{_install_peer_command(sandbox.control)}\n",
             write_protected=(*sandbox.write_protected, *protection.read_only),
             hidden=tuple(dict.fromkeys([*sandbox.hidden, *list_private_files(turn)])),
         )
+
+
+def _install_peer_command(control: str) -> str:
+    """Write the sandbox's stand-in for `peer`, and return the statement that puts it on PATH."""
+    path = Path(control, "commands", "peer")
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(_PEER_COMMAND, encoding="ascii")
+    path.chmod(0o700)
+    return f'export PATH={quote_posix(str(path.parent))}:"$PATH"'
 
 
 @contextmanager
