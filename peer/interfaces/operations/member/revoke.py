@@ -126,7 +126,9 @@ def revoke(
     ]
     if is_steward:
         lines.append("some of its changes may remain; if it was stolen, run `peer steward reset`")
-    lines += _describe_repairs(names, squads)
+    # One user's machines need a coordinator only for tasks, which then ask for one themselves.
+    is_owner = load_admitted_roster(signing).is_owner
+    lines += _describe_repairs(names, [squad for squad in squads if not is_owner(squad)])
     lines += _describe_kept(subject, kept_until, is_stolen=stolen is not None)
     return Result(value, [*lines, *_describe_exposure(signing, after)], gaps)
 
