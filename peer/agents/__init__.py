@@ -25,6 +25,8 @@
     upload_paths  The same for its calls, which get copies of them.
     web         Read public web pages.
     hosting     Add an agent to a machine, change it and remove it.
+    admission   The approval of a new agent on a machine without the steward's key.
+    admitter    Sign that admission where the key is.
     plan_description  The grants and the warnings that its owner is shown before that.
     proposals   The changes that an agent asks its owner for.
     turn        `Turn`, the tools with which a turn acts.

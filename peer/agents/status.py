@@ -293,8 +293,9 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             status = launcher.describe_agent(agent)
             member = get_authorization(peer).find_member(name)
             if not (member and member.active and member.get_key_state(agent.identity.key)):
-                reason = f"it is not admitted; a steward must run `peer member admit {name}`"
-                status = replace(status, state="joining", reason=reason)
+                from peer.agents.admission import explain_wait
+
+                status = replace(status, state="joining", reason=explain_wait(peer, agent))
             elif problems := agent.home.problems.list_open("paused"):
                 status = replace(status, state="paused", reason=show(peer, problems[0].text))
             elif error_text := peer.home.state.get(state_keys.AGENT_TICK_ERROR[folder_name]):

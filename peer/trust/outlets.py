@@ -57,7 +57,7 @@ def _hash_texts(texts: Iterable[str]) -> str:
 _INPUT_ONLY = _hash_texts(())  # The digest of an author without private data of its own.
 
 
-def _index_private_data(rights: Iterable[Right]) -> dict[str, Right]:
+def index_private_data(rights: Iterable[Right]) -> dict[str, Right]:
     """Return an agent's private data by an ID that changes with its name and its address."""
     return {_hash_texts([right.describe()]): right for right in rights}
 
@@ -69,7 +69,7 @@ def announce_private_data(home: Home, rights: Iterable[Right]) -> tuple[str, ...
     """
     entries = tuple(
         f"{id} {one_line(right._replace(address='').describe(), _ANNOUNCED_CHARS)}"
-        for id, right in _index_private_data(rights).items()
+        for id, right in index_private_data(rights).items()
     )
     return entries if entries or home.state.has(state_keys.HAS_PRIVATE_INPUT) else None
 
@@ -79,7 +79,7 @@ def hash_private_data(home: Home, rights: Iterable[Right]) -> str | None:
 
     An agent that has only had private input signs the digest of an empty list (READER-6).
     """
-    ids = _index_private_data(rights)
+    ids = index_private_data(rights)
     return _hash_texts(ids) if ids or home.state.has(state_keys.HAS_PRIVATE_INPUT) else None
 
 
@@ -158,14 +158,27 @@ class OutletFilter:
 
     def describe_scope(self) -> Row:
         """Return the `details` that say what a decision about the outlets covers."""
-        return {"agent": self._name, "outlets": self.outlets, "private_data": self.private_data}
+        return {
+            "agent": self._name,
+            "outlets": self.outlets,
+            "private_data": self.private_data,
+            "reuse_counts": self._reuse_counts,
+        }
+
+    @cached_property
+    def _reuse_counts(self) -> dict[str, int]:
+        """The number that tells each teammate with private data from other holders of its name."""
+        holders = (member for member in self.teammates if member.name in self.private_data)
+        return {member.name: member.reuse_count for member in holders}
 
     def find_decision(self) -> Decision | None:
         """Return the owner's denial, or the approval unless the outlets or the data have grown."""
         for decision in load_decisions(self._home, OUTLET_KIND) if self.outlets else ():
             approved = decision.details["private_data"]
+            counts = self._reuse_counts | decision.details.get("reuse_counts", {})
             is_covered = {*decision.details["outlets"]}.issuperset(self.outlets) and all(
                 ids.keys() <= approved.get(name, {}).keys()
+                and counts[name] == self._reuse_counts[name]
                 for name, ids in self.private_data.items()
             )
             if is_covered or decision.state == "denied":
@@ -179,7 +192,7 @@ class OutletFilter:
                 # The agent may have moved away from this directory.
                 is_current = member.get_key_state(read_identity(folder).key) == "active"
                 if is_current and is_agent_home(home):
-                    rights = _index_private_data(self._load_rights(home, Guard.PRIVATE_DATA))
+                    rights = index_private_data(self._load_rights(home, Guard.PRIVATE_DATA))
                     phrases = {id: right.describe() for id, right in rights.items()}
                     has_input = phrases or home.state.has(state_keys.HAS_PRIVATE_INPUT)
                     return phrases if has_input else None

@@ -146,8 +146,7 @@ def team(site: Site) -> Iterator[Team]:
         add_nanobot(site, laptop, model.url)
         for name, options in (("writing", ""), ("monitor", "--python monitor.py:turn")):
             laptop.run(f"peer agent add {name} ~/agents/{name} {options} --yes {PASSPHRASE}")
-        for name in ("research", "repairs"):
-            print(laptop.run(f"peer member admit {name} {PASSPHRASE}"))
+        print(laptop.run(f"peer member admit research repairs {PASSPHRASE}"))
         yield Team(laptop, server, model)
         for user in (laptop, server):
             print(user.run("peer agent list"))

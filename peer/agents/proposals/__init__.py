@@ -1,7 +1,6 @@
 """The changes that an agent proposes: to its instructions, to its `agent.toml`, or a new agent.
 
 chat_limits  Decide whether a chat may approve a definition.
-admission    Admit an approved agent, if that needs no passphrase.
 definitions  Check a proposed definition, describe its grants, and put it into effect.
 lifecycle    Store a proposal, ask the owner, and apply the decision.
 

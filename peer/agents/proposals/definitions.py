@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.agents.admitter import admit_proposed
 from peer.agents.connections.login_store import list_missing_logins
 from peer.agents.definition.config import AgentConfig, dump_agent_config, load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
@@ -36,7 +37,6 @@ from peer.agents.definition.paths import load_other_agents
 from peer.agents.hosting import AgentPlan, plan_agent, store_agent
 from peer.agents.peers import open_host
 from peer.agents.plan_description import describe_plan, list_plan_risks
-from peer.agents.proposals.admission import admit_agent
 from peer.agents.proposals.chat_limits import list_terminal_keys
 from peer.agents.workspace.edits import Edit, check_edit, check_text, edit_content, read_content
 from peer.home.config.toml_source import parse_toml
@@ -305,7 +305,7 @@ def apply_definition(
         if name:
             _write_instructions(plan.config.directory, edit)
     store_agent(host, plan)
-    steps = [] if plan.is_admitted else admit_agent(host, plan)
+    steps = [] if plan.is_admitted else admit_proposed(host, plan)
     return [*steps, *list_remaining_steps(agent, plan)]
 
 

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import PurePath
 
+from peer.agents.admitter import needs_terminal_to_admit
 from peer.agents.definition.config import load_agent_config
 from peer.agents.journal.replay import (
     find_calling_turn,
@@ -27,7 +28,6 @@ from peer.agents.journal.replay import (
 )
 from peer.agents.peers import find_owner, iter_hosted_agents, open_host
 from peer.agents.proposals import definitions
-from peer.agents.proposals.admission import needs_terminal_to_admit
 from peer.agents.turns.limits import is_below_event_share, is_event_turn
 from peer.agents.turns.requests import is_asked_by_owner
 from peer.agents.turns.store import TurnRecord, TurnStore

@@ -10,6 +10,7 @@ model takes part in these decisions, which the modules make in this order:
     causes      Each tick turns new mail, alerts and the like into stored causes.
     new_mail    The mail that a person has sent, but that the agent has not stored yet.
     unread      The messages and mails that may correct a turn's work, and that it has not read.
+    acceptance  The acceptances that a team's definitions imply, which one approval covers.
     senders     The messages of sandboxed agents that wait for the owner's acceptance.
     outcomes    The answers that a turn waits for, and its one continuation.
     cancellation  The end of a request, and of those that it has started.

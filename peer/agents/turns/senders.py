@@ -3,15 +3,17 @@
 `peer.trust.senders` has the rule. Such a message is a cause in the state `unaccepted`. Each tick of
 the agent reviews those: it releases or refuses them once the owner has decided. Otherwise it keeps
 one approval for each sender, and one for the agent's outlets, in the home of the agent's host.
+Those that the team's definitions imply give way to the one of `peer.agents.turns.acceptance`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from peer.agents.peers import iter_hosted_agents, open_host
+from peer.agents.peers import is_active_agent, iter_hosted_agents, open_host
+from peer.agents.turns.acceptance import VIA, TeamAcceptance
 from peer.agents.turns.causes import drop_message, get_text, release_cause
 from peer.agents.turns.outcomes import SILENCE, continue_requests
 from peer.agents.turns.states import apply_event
@@ -24,13 +26,16 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.nodes import KnowledgeNode
 from peer.trust.approvals.kinds import (
+    TEAM_KIND,
     ApprovalKind,
     build_approval,
+    request_rule_update,
     require_approval,
     store_decision,
 )
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.outlets import OUTLET_KIND, Decision, OutletFilter
 from peer.trust.policy import Action, Classifier, build_classifier, find_allowed_ids
 from peer.trust.senders import SENDER_KIND, SenderFilter
@@ -149,6 +154,13 @@ def _send_notice(
 
 
 def _list_open_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
+    """Yield the approval for which each of an agent's senders, and its outlets, wait."""
+    team = TeamAcceptance(host)
+    for single in _list_single_approvals(host, agent):
+        yield team.build_approval(single) if team.is_asked_together(single) else single
+
+
+def _list_single_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]:
     yield from _list_sender_approvals(host, agent)
     yield from _list_outlet_approvals(host, agent)
 
@@ -262,6 +274,25 @@ def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
     return next((each.id for each in approvals if each.agent in (sender, agent.name)), "")
 
 
+def list_unaccepting(sender: LocalPeer, names: Iterable[str]) -> Iterator[str]:
+    """Yield the recipients that are known to hold an agent's message until their owner decides.
+
+    The others send a notice if they do.
+    """
+    for name in filter(get_authorization(sender).get_host, names):
+        with suppress(SomaError):
+            if _holds_messages(sender, name):
+                yield name
+
+
+def _holds_messages(sender: LocalPeer, name: str) -> bool:
+    with open_home_peer(sender, sender.full_address(name)) as recipient:
+        if recipient is not None and is_active_agent(recipient):
+            return not build_classifier(recipient).accepts(sender.name)
+    with open_host(sender) as host:
+        return TeamAcceptance(host).withholds(sender.name, name)
+
+
 def explain_missing_insights(host: LocalPeer, agent: LocalPeer) -> Iterator[tuple[list[str], str]]:
     """Yield the authors whose insights an agent lacks until its owner decides, and the remedy."""
     senders = _build_filter(agent)
@@ -278,8 +309,8 @@ def explain_missing_insights(host: LocalPeer, agent: LocalPeer) -> Iterator[tupl
         is_undecided = senders.describe_rights(sender) and not senders.find_decision(sender)
         if is_undecided and not senders.accepts_sender(name, insights[0].id):
             unaccepted.append(name)
-    for approval in _list_outlet_approvals(host, agent) if unapproved else ():
-        yield unapproved, f"decide with `peer approve {approval.id}`"
+    if unapproved and (id := find_approval_id(host, agent, agent.name)):
+        yield unapproved, f"decide with `peer approve {id}`"
     if unaccepted:
         command = f"peer agent add {agent.name}"
         yield unaccepted, f"list them in `accept_from` in its agent.toml, and run `{command}`"
@@ -315,6 +346,14 @@ def list_grants(agent: LocalPeer) -> Iterator[str]:
             yield f"let it hear your other agents, although it could leak their data ({revocation})"
 
 
+def _store_in_agent(host: LocalPeer, decision: Approval) -> None:
+    for agent in iter_hosted_agents(host):
+        if agent.name == decision.details["agent"]:
+            with agent.home.transaction():
+                store_decision(agent, decision)
+                agent.home[TurnStore].set_review_due(is_due=True)
+
+
 class SenderApprovals(ApprovalKind):
     """The agents that want to write to a peer's agents. Each decision lasts."""
 
@@ -322,20 +361,20 @@ class SenderApprovals(ApprovalKind):
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield the open approvals, and the decisions that are in effect."""
+        team = TeamAcceptance(self.peer)
         for agent in iter_hosted_agents(self.peer):
-            yield from self._list_open(agent)
+            yield from (each for each in self._list_open(agent) if not team.is_asked_together(each))
             for decision in self._list_decisions(_build_filter(agent)):
                 for row in agent.home[ApprovalStore].select(id=decision.id):
                     yield replace(row, sender=self.peer.name)
 
     def decide(self, approval: Approval) -> None:
         """Store the decision in the recipient's home, whose next tick applies it."""
-        for agent in iter_hosted_agents(self.peer):
-            if agent.name == approval.details["agent"]:
-                with agent.home.transaction():
-                    store_decision(agent, approval)
-                    agent.home[TurnStore].set_review_due(is_due=True)
+        details = {name: value for name, value in approval.details.items() if name != VIA}
+        approval = replace(approval, details=details)  # It no longer follows the team's.
+        _store_in_agent(self.peer, approval)
         store_decision(self.peer, approval)
+        request_rule_update(self.peer)
 
     def _list_open(self, agent: LocalPeer) -> Iterator[Approval]:
         return _list_sender_approvals(self.peer, agent)
@@ -352,3 +391,45 @@ class OutletApprovals(SenderApprovals):
 
     def _list_decisions(self, senders: SenderFilter) -> list[Decision]:
         return [*filter(None, [senders.outlet.find_decision()])]
+
+
+class TeamApprovals(ApprovalKind):
+    """The one approval for all that the team's definitions imply. It opens once a text waits."""
+
+    is_shared = True
+
+    def list_approvals(self) -> Iterator[Approval]:
+        """Yield the open approval, and the decided ones."""
+        team = TeamAcceptance(self.peer)
+        if waiting := next(self._list_waiting(team), None):
+            yield team.build_approval(waiting)
+        for row in self.peer.home[ApprovalStore].select(kind=TEAM_KIND):
+            if row.state != "open":
+                remedy = f"`peer approve {row.id} --deny` ends all of it"
+                notes = (remedy,) if row.state == "approved" else ()
+                yield replace(row, sender=self.peer.name, notes=notes)
+
+    def list_in_effect(self) -> Iterator[Approval]:
+        """Yield the host's report, and the approved ones with their grants."""
+        yield from TeamAcceptance(self.peer).describe_report()
+        for row in self.peer.home[ApprovalStore].select(kind=TEAM_KIND, state="approved"):
+            yield replace(row, fields={"id": row.id, "grants": row.details["grants"]})
+
+    def decide(self, approval: Approval) -> None:
+        """Store the decision. A denial refuses the texts that wait here, and no others."""
+        store = self.peer.home[ApprovalStore]
+        rows = store.select(kind=TEAM_KIND, id=approval.id)
+        is_first = all(row.state == "open" for row in rows)
+        waiting = [*self._list_waiting(TeamAcceptance(self.peer))] if is_first else []
+        with self.peer.home.transaction():
+            store.save(approval)  # Earlier ones stay in effect.
+            request_rule_update(self.peer)
+        for single in waiting if approval.state == "denied" else ():
+            details = single.details | {VIA: approval.id}
+            denial = replace(single, state="denied", reason=approval.reason, details=details)
+            _store_in_agent(self.peer, denial)
+        TeamAcceptance(self.peer).update_agents()
+
+    def _list_waiting(self, team: TeamAcceptance) -> Iterator[Approval]:
+        for agent in iter_hosted_agents(self.peer):
+            yield from filter(team.is_asked_together, _list_single_approvals(self.peer, agent))

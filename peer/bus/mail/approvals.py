@@ -12,7 +12,8 @@ A call's *approvers* can decide it too (PEOPLE-4). A member's machines get copie
 name them. For an invited person, the machine that reads the chat signs the decision.
 
 The rules of a host's agents travel in the same way, as a second set (ASK-23). Their copies are
-never open, and lack the use of a rule, so that a call causes no message.
+never open, and lack the use of a rule, so that a call causes no message. That set also has the
+records of `ApprovalKind.list_in_effect`.
 """
 
 from __future__ import annotations
@@ -29,10 +30,14 @@ from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import Row, format_count, one_line, truncate
+from peer.trust.approvals.admissions import is_in_roster
 from peer.trust.approvals.decisions import apply_decision, lock_decisions
 from peer.trust.approvals.kinds import (
+    ADMISSION_KIND,
     REMOTE_KIND,
+    REPORT_KIND,
     RULE_KIND,
+    TEAM_KIND,
     ApprovalKind,
     format_id,
     has_rule_kind,
@@ -93,15 +98,15 @@ class RemoteApprovals(ApprovalKind):
 
     def list_approvals(self) -> Iterator[Approval]:
         """Yield the copies whose host is still one of the user's machines."""
-        for copy in self.peer.home[ApprovalStore].select(kind=REMOTE_KIND):
+        store = self.peer.home[ApprovalStore]
+        copies = [copy for copy in store.select(kind=REMOTE_KIND) if self._is_current(copy)]
+        # Several hosts can ask for the team's approval, which is listed once.
+        ranked = sorted(copies, key=lambda copy: ("open", _DECIDED, _IN_EFFECT).index(copy.state))
+        chosen = {copy.id: copy for copy in ranked}
+        for copy in (copy for copy in copies if chosen[copy.id] is copy):
             host = copy.details["host"]
-            if not _may_ask(self.peer, host, copy.details):
-                continue
-            if has_rule_kind(copy) and not _is_hosted_by(self.peer, copy.details["agent"], host):
-                continue
-            agent_host = get_authorization(self.peer).get_host(copy.details["agent"])
-            # A moved agent's new host asks again. A sender can be on any machine.
-            if agent_host not in ("", host) and copy.details["kind"] != SENDER_KIND:
+            is_team = copy.details["kind"] == TEAM_KIND
+            if is_team and store.select(kind=TEAM_KIND, id=copy.id):
                 continue
             notes, obstacle = copy.details["notes"], ""
             if copy.state == _DECIDED:
@@ -118,12 +123,25 @@ class RemoteApprovals(ApprovalKind):
                 notes=tuple(notes),
                 obstacle=obstacle,
                 approvers=tuple(copy.details.get("approvers", ())),
-                **{name: copy.details[name] for name in (*_DETAILS, "fields")},
+                fields={} if is_team else copy.details["fields"],
+                **{name: copy.details[name] for name in _DETAILS},
             )
+
+    def _is_current(self, copy: Approval) -> bool:
+        host, kind, agent = (copy.details[name] for name in ("host", "kind", "agent"))
+        if kind == REPORT_KIND or not _may_ask(self.peer, host, copy.details):
+            return False
+        if kind == RULE_KIND:
+            return _is_hosted_by(self.peer, agent, host)
+        if kind == ADMISSION_KIND:
+            return not is_in_roster(self.peer, copy, agent, host)
+        # A moved agent's new host asks again. A sender can be on any machine.
+        agent_host = get_authorization(self.peer).get_host(agent)
+        return agent_host in ("", host) or kind in (SENDER_KIND, TEAM_KIND)
 
     def decide(self, approval: Approval) -> None:
         """Send the decision to the approval's host. Approving a rule again changes nothing."""
-        if not (has_rule_kind(approval) and approval.state == "approved"):
+        if not (_is_in_effect(approval) and approval.state == "approved"):
             self.approve_fields(approval, NO_OPTIONS)
 
     def approve_fields(self, approval: Approval, options: DecisionOptions) -> Approval:
@@ -138,7 +156,24 @@ class RemoteApprovals(ApprovalKind):
         except _DecidedError:
             remedy = f"see `peer approve --all` on {approval.sender}"
             raise UsageError("this approval is already decided", remedy) from None
+        if approval.details["kind"] == TEAM_KIND:  # A revocation holds here at once.
+            request_rule_update(self.peer)
         return approval
+
+
+def _is_in_effect(copy: Approval) -> bool:
+    """Return whether a copy belongs to the second set, even if its revocation is on its way."""
+    return has_rule_kind(copy) or bool(copy.details.get("is_in_effect"))
+
+
+def list_copies_in_effect(peer: LocalPeer, kind: str) -> list[Approval]:
+    """Return the other machines' `ApprovalKind.list_in_effect`, unless it was revoked here."""
+    copies = peer.home[ApprovalStore].select(kind=REMOTE_KIND, state=_IN_EFFECT)
+    return [
+        copy
+        for copy in copies
+        if copy.details["kind"] == kind and _may_ask(peer, copy.details["host"], copy.details)
+    ]
 
 
 class _DecidedError(NotFoundError):
@@ -314,13 +349,20 @@ def _list_shared_approvals(peer: LocalPeer) -> list[Approval]:
     ]
 
 
+def _list_in_effect(peer: LocalPeer) -> list[Approval]:
+    kinds = (load_kind(peer, name) for name in (TEAM_KIND, ADMISSION_KIND))
+    return [approval for kind in kinds for approval in kind.list_in_effect()]
+
+
 def _list_shared_rules(peer: LocalPeer) -> list[Approval]:
-    """Return the first rules of the local agents, without their use."""
+    """Return the second set, which ends with the local agents' first rules, without their use."""
+    others = _list_in_effect(peer)[: limits.open_approvals_max]
+    room = limits.open_approvals_max - len(others)
     rules = list({each.id: each for each in load_kind(peer, RULE_KIND).list_approvals()}.values())
     notes = [f"to see its use, run `peer approve --all` on {peer.name}"]
-    if len(rules) > limits.open_approvals_max:
-        notes.append(f"that machine has over {limits.open_approvals_max} rules, and lists the rest")
-    return [replace(rule, notes=tuple(notes)) for rule in rules[: limits.open_approvals_max]]
+    if len(rules) > room:
+        notes.append(f"that machine has over {room} rules, and lists the rest")
+    return [*others, *(replace(rule, notes=tuple(notes)) for rule in rules[:room])]
 
 
 def share_approvals(peer: LocalPeer) -> None:
@@ -499,17 +541,22 @@ def _store_copies(
             if is_taken or new.id not in message.ids
             else replace(new, approvers=(), lasting="", notes=(note, *new.notes))
         )
+    is_common = new is not None and new.kind == TEAM_KIND  # Each host has its own, with one ID.
     for copy in store.select(kind=REMOTE_KIND):
-        is_replaced = new is not None and new.id == copy.id  # Its agent may have a new host.
-        is_covered = copy.details["host"] == host and has_rule_kind(copy) == message.lists_rules
+        # Its agent may have a new host.
+        is_replaced = new is not None and new.id == copy.id and not is_common
+        is_covered = copy.details["host"] == host and _is_in_effect(copy) == message.lists_rules
         if is_replaced or (is_covered and copy.id not in message.ids):
             store.delete(kind=REMOTE_KIND, subject=copy.subject)
-    if new is not None and not store.select(id=new.id, state="open"):
+    if message.lists_rules:
+        request_rule_update(peer)  # This machine may have to act on the set.
+    if new is not None and (is_common or not store.select(id=new.id, state="open")):
         details = {
             name: getattr(new, name) for name in (*_DETAILS, "kind", "is_cut", "open_fields")
         }
         details |= {"host": host, "key": key, "fields": _decode_fields(new.fields)}
         details |= {"approvers": list(new.approvers), "is_foreign": is_foreign}
+        details |= {"is_in_effect": message.lists_rules}
         store.save(
             Approval(
                 new.id,
@@ -518,7 +565,7 @@ def _store_copies(
                 new.digest,
                 new.summary,
                 new.text,
-                state=_IN_EFFECT if new.kind == RULE_KIND else "open",
+                state=_IN_EFFECT if message.lists_rules or new.kind == RULE_KIND else "open",
                 at=new.asked_at,
                 details=details | {"lasting": new.lasting, "notes": list(new.notes)},
             )
@@ -611,8 +658,11 @@ def _find_subject(
         machine: The short name of the machine that has signed it.
         person: The invited person for whom one of the user's machines has signed it, or "".
     """
-    rules = () if decision.is_approved else load_kind(peer, RULE_KIND).list_approvals()
-    candidates = [*_list_shared_approvals(peer), *rules]
+    candidates = _list_shared_approvals(peer)
+    if not decision.is_approved:
+        candidates += load_kind(peer, RULE_KIND).list_approvals()
+        revocable = (each for each in _list_in_effect(peer) if each.state == "approved")
+        candidates += (replace(each, fields={}) for each in revocable)
     approval = next((each for each in candidates if _is_about(decision, each)), None)
     is_own = machine in (peer.name, *list_own_machines(peer))
     if approval is None or (is_own and not person):

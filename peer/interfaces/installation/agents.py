@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 
+from peer.agents.admission import find_admission
 from peer.agents.hosting import (
     AgentPlan,
     AgentRemoval,
@@ -32,6 +33,8 @@ from peer.service.scheduling.demand import update_service_demand
 from peer.service.tick.agents import tick_agent
 from peer.service.tick.hosts import tick_peer
 from peer.service.tick.receiving import fetch_presence
+from peer.trust.approvals.kinds import request_rule_update, require_approval
+from peer.trust.approvals.store import Approval
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
@@ -42,16 +45,18 @@ class AddedAgent:
     """The outcome of adding an agent.
 
     Attributes:
-        admit_command: The command that a steward must still run, if any.
+        admit_command: The command with which a steward admits it, unless it is admitted.
         created_files: The names of the files that were written in its directory.
         schedule: The description of the job that was installed for the host, if it was lost.
         warnings: Problems that the user must solve before the agent works by itself.
+        approval: The approval that replaces that command, if the owner has a steward's key.
     """
 
     admit_command: str | None
     created_files: list[str]
     schedule: str | None
     warnings: list[str]
+    approval: Approval | None = None
 
 
 def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) -> AddedAgent:
@@ -132,20 +137,23 @@ def _start_agent(
     schedule, warnings = _schedule_host(host)
     if signing is not None:
         _admit_agent(signing, name)
-    admit_command = None
+    admit_command = approval = None
     agent = open_agent(host, get_agent_folder(host, name))
     with closing(agent.home):
         if signing is None and not is_admitted:
             admit_command = f"peer member admit {name} --fingerprint {agent.fingerprint}"
+            if approval := find_admission(host, agent):
+                require_approval(host, approval)
         elif action := tick_agent(agent).required_action:
             warnings.append(action)
     _update_host(host)
-    return AddedAgent(admit_command, [], schedule, warnings)
+    return AddedAgent(admit_command, [], schedule, warnings, approval)
 
 
 def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:
     """Remove an agent as `delete_agent` describes, and update its host."""
     delete_agent(host, removal, signing)
+    request_rule_update(host)  # The other machines forget its admission and its rights.
     _update_host(host)
     if removal.unanswered:
         tick_peer(host)  # The notices to their senders need not wait for the scheduler.

@@ -18,6 +18,7 @@ from peer.agents.connections.mail.store import MailStore
 from peer.agents.files import save_to_inputs
 from peer.agents.final_text import NO_REPLY
 from peer.agents.turn import Turn
+from peer.agents.turns.senders import list_unaccepting
 from peer.bus.mail.exports import list_linked_clusters, may_quote_mail, name_readers
 from peer.bus.mail.knowledge_bodies import add_local_topic
 from peer.bus.mail.restricted import name_insight_readers
@@ -85,6 +86,8 @@ def send_message(
         )
     )
     yield _describe_sent(sent)
+    for name in list_unaccepting(peer.local, sent.to):
+        yield f"It waits until the owner of {name} lets it hear you. Do not send it again."
     yield from describe_matches(sent)
     yield from [_OLD_FILES] if sent.is_duplicate and attachments else []
     yield from [f"Nobody has it yet: {sent.reason}."] if sent.reason else []

@@ -44,7 +44,7 @@ from peer.membership.stewards.verify import list_signed_halts
 from peer.trust.governance.authorization import get_authorization, list_ended_links
 from peer.trust.governance.home_peers import has_agents, is_bridge_name
 from peer.trust.governance.refresh import read_local_documents, verify_marker
-from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, show
+from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, list_own_machines, show
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Escalation
 from soma_protocol.names import get_worker_pool
@@ -277,10 +277,12 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
         return []  # The outage is reported separately.
     # A peer that still has its old key escalates the new one itself. One that lost its key cannot.
     escalated = {(item.sender, item.subject) for item in _list_escalations(peer)}
+    own_machines = list_own_machines(peer)
     items = []
     for applicant in applicants:
         is_escalated = (applicant.name, f"rekey:{applicant.fingerprint}") in escalated
-        if not (applicant.member and is_escalated):
+        has_approval = applicant.host in own_machines and not applicant.is_moving
+        if not (has_approval or (applicant.member and is_escalated)):
             items.append(_make_applicant_item(peer, applicant))
     return items
 
@@ -291,7 +293,7 @@ def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
     if applicant.host:
         text = f"{applicant.host} has added the agent {applicant.name}, which is not admitted yet"
         remedy = f"run `{applicant.command}`"
-        if applicant.member:
+        if applicant.is_moving:
             text = f"{applicant.host} asks to take over the agent {applicant.name}"
     elif not applicant.member:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"

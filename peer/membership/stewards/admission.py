@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -48,11 +48,27 @@ from soma_protocol.peer_documents import (
     find_predecessor_key,
     verify_card,
 )
+from soma_protocol.records import record
 from soma_protocol.signing import is_same_fingerprint
 from soma_registry import peer_folder
 
 # The steward's reason for replacing a member's key, or None if none was given.
 KeyChange = Literal["rekey", "compromised", "reuse"] | None
+
+
+@record
+class AdmissionRequest:
+    """A steward's request to admit one peer. `admit_peer` describes the fields."""
+
+    name: str
+    fingerprint: str | None
+    confirm: Callable[[str], bool]
+    confirm_similar_name: Callable[[str], bool]
+    reuse: bool = False
+    rekey: bool = False
+    compromised: bool = False
+    steward: bool = False
+    new_agent_of: str = ""
 
 
 def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
@@ -104,6 +120,7 @@ def admit_peer(
     compromised: bool = False,
     steward: bool = False,
     confirm_similar_name: Callable[[str], bool] = lambda other: True,
+    new_agent_of: str = "",
 ) -> tuple[Roster, bool]:
     """Add the key in a peer's join request (card) to the roster, after checking it is genuine.
 
@@ -122,6 +139,7 @@ def admit_peer(
         steward: Admit the peer as the mailbox of the steward with the same name.
         confirm_similar_name: Called with an existing name that looks like the new one, to ask the
             user whether to go ahead.
+        new_agent_of: If given, the card must be that of a new agent of this host.
 
     Returns:
         The resulting roster, and whether it changed.
@@ -131,9 +149,49 @@ def admit_peer(
             host that has not vouched for it.
         UsageError: The change is not allowed, or no steward has the mailbox's name.
     """
-    # This rejects a shared folder of another network before the card is read.
+    request = AdmissionRequest(
+        name,
+        expected_fingerprint,
+        confirm,
+        confirm_similar_name,
+        reuse=reuse,
+        rekey=rekey,
+        compromised=compromised,
+        steward=steward,
+        new_agent_of=new_agent_of,
+    )
+    (roster, _), changed = admit_peers(signing, [request])
+    return roster, changed
+
+
+def admit_peers(
+    signing: SigningSession, requests: Sequence[AdmissionRequest]
+) -> tuple[tuple[Roster, set[str]], bool]:
+    """Do the same as `admit_peer` for several peers, with one roster. Any error admits none.
+
+    Returns:
+        The resulting roster with the names whose entries have changed, and whether any has.
+    """
+    # This rejects a shared folder of another network before a card is read.
     catalog = signing.load_catalog()
     current, draft = get_roster_and_draft(signing, catalog)
+    changes: dict[str, Member] = {}
+    for request in requests:
+        members = {member.name: member for member in draft.members} | changes
+        interim = replace(draft, members=tuple(members.values()))
+        changes |= _plan_admission(signing, catalog, interim, request)
+    if not changes:
+        signing.restore_missing()
+        return (draft, set()), False
+    return (sign_member_changes(signing, current, draft, changes), {*changes}), True
+
+
+def _plan_admission(
+    signing: SigningSession, catalog: DocumentCatalog, draft: Roster, request: AdmissionRequest
+) -> dict[str, Member]:
+    """Check one request, and return the roster entries that it changes."""
+    name, expected_fingerprint = request.name, request.fingerprint
+    reuse, rekey, compromised = request.reuse, request.rekey, request.compromised
     member = get_valid_member(catalog, draft, name)
     card = _find_card(signing, name, None if reuse or rekey or compromised else member)
     fingerprint = format_key_fingerprint(card.key)
@@ -147,9 +205,9 @@ def admit_peer(
     if draft.get_pool(name):
         raise UsageError(f"{name} is the name of a pool", "join under another name")
     if member is None:
-        _check_name_distinct(name, draft, confirm_similar_name)
+        _check_name_distinct(name, draft, request.confirm_similar_name)
     valid_roster = apply_revocations(catalog.trust, draft)
-    host = _verify_host(valid_roster, card)
+    host = _verify_host(valid_roster, card, request.new_agent_of)
     key_change: KeyChange = None
     # A host replaces an agent that it has removed or lost by vouching for another key.
     if reuse or (host and member and member.host == host.name and _has_different_key(member, card)):
@@ -159,22 +217,20 @@ def admit_peer(
     elif rekey:
         key_change = "rekey"
     if expected_fingerprint is None and not _is_own_machine(signing, valid_roster, host):
-        options = " --steward" * steward
-        _check_key_confirmed(signing, member, card, key_change, confirm, options)
+        options = " --steward" * request.steward
+        _check_key_confirmed(signing, member, card, key_change, request.confirm, options)
     if host and member and card.predecessor and not (reuse or member.get_key_state(card.key)):
         updated = _move_agent(valid_roster, member, card, host, is_stolen=compromised)
     else:
         updated = apply_card(member, card, key_change)
     if host is not None:
         updated = _add_agent_role(valid_roster, updated, host)
-    if steward:
+    if request.steward:
         _check_steward_exists(catalog, signing.identity.cluster, name)
         updated = add_role(updated, STEWARD_ROLE)
     if updated == member:
-        signing.restore_missing()
-        return draft, False
-    changes = {name: updated} | _end_exposed_agents(draft, member, updated)
-    return sign_member_changes(signing, current, draft, changes), True
+        return {}
+    return {name: updated} | _end_exposed_agents(draft, member, updated)
 
 
 def _move_agent(
@@ -196,7 +252,7 @@ def _move_agent(
     return _replace_key(agent, card, "compromised" if is_stolen else "rekey")
 
 
-def _verify_host(roster: Roster, card: Card) -> Member | None:
+def _verify_host(roster: Roster, card: Card, new_agent_of: str) -> Member | None:
     """Return the host that a card names, if any. Raise `HumanNeededError` for a false claim."""
     host = find_vouching_host(roster, card)
     if card.host is not None and host is None:
@@ -205,6 +261,8 @@ def _verify_host(roster: Roster, card: Card) -> Member | None:
             "vouched for its key",
             f"if it is genuine, run `peer agent add {card.name}` again on its machine",
         )
+    if new_agent_of and (card.predecessor or host is None or host.name != new_agent_of):
+        raise HumanNeededError(f"{card.name} does not ask to be a new agent of {new_agent_of}")
     return host
 
 

@@ -42,6 +42,7 @@ class Applicant:
         member: Whether the roster already lists this name with a different key.
         at: The time on its card, in milliseconds since the Unix epoch.
         host: The member that has vouched for it as its agent, or "".
+        is_moving: Whether that member asks to take over an existing agent.
     """
 
     name: str
@@ -49,6 +50,7 @@ class Applicant:
     member: bool
     at: int
     host: str = ""
+    is_moving: bool = False
 
     @property
     def command(self) -> str:
@@ -88,9 +90,8 @@ def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Ap
             continue  # An invalid card cannot be admitted.
         host = find_vouching_host(roster, card)
         fingerprint = format_key_fingerprint(card.key)
-        applicants.append(
-            Applicant(name, fingerprint, name in keys_by_name, card.at, host.name if host else "")
-        )
+        origin = (host.name if host else "", bool(host and card.predecessor))
+        applicants.append(Applicant(name, fingerprint, name in keys_by_name, card.at, *origin))
         if len(applicants) == MAX_APPLICANTS:
             break
     return applicants

@@ -224,6 +224,8 @@ def _explain_non_membership(peer: LocalPeer) -> str:
     revocation = key_state.describe_revoked_key(peer)
     if revocation is not None:
         return f"{revocation[0]}: {revocation[1]}"
+    if is_agent_home(peer.home):
+        return f"{peer.name} is not admitted; `peer agent list` has the next step"
     return (
         f"{peer.name} is not admitted; ask a steward to run "
         f"`{key_state.format_admit_command(peer)}`"
@@ -300,7 +302,7 @@ def _share_approvals(peer: LocalPeer) -> None:
 
 
 def _share_rules(peer: LocalPeer, authorization: Authorization) -> None:
-    """Bind the agents' grants and share their rules, after any change and once a day."""
+    """Review the agents' grants and admissions, and share them, after any change and daily."""
     state = peer.home.state
     if not (state.get(state_keys.RULES_VERSION) and authorization.roster):
         return
@@ -311,12 +313,28 @@ def _share_rules(peer: LocalPeer, authorization: Authorization) -> None:
     stamp = ascii((versions, state.age_days, epochs, len(holders), sum(holders)))
     if stamp != state.get(state_keys.RULES_STAMP):
         from peer.agents.bindings import review_bindings
+        from peer.agents.turns.acceptance import TeamAcceptance
         from peer.bus.mail.approvals import share_rules
 
         review_bindings(peer)
+        TeamAcceptance(peer).update_agents()
+        is_settled = _admit_agents(peer)
         share_rules(peer)
-        with peer.home.transaction(durable=False):
-            state.put(state_keys.RULES_STAMP, stamp)
+        if is_settled:
+            with peer.home.transaction(durable=False):
+                state.put(state_keys.RULES_STAMP, stamp)
+
+
+def _admit_agents(peer: LocalPeer) -> bool:
+    """Ask about new agents, admit the approved ones, and return False if that must be retried."""
+    from peer.agents.admission import ADMISSION_PROBLEM, review_admissions
+
+    approved = review_admissions(peer)
+    if not (approved or peer.home.problems.list_open(ADMISSION_PROBLEM)):
+        return True
+    from peer.agents.admitter import admit_approved
+
+    return admit_approved(peer, approved)
 
 
 def _stop_early(tick: Tick) -> None:

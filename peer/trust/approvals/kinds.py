@@ -56,6 +56,10 @@ class ApprovalKind:
         """Return the result of `build_approval` for the present content of each subject."""
         return ()
 
+    def list_in_effect(self) -> Iterable[Approval]:
+        """Return the records on which the user's other machines act. Only core kinds have any."""
+        return ()
+
     def decide(self, approval: Approval) -> None:
         """Apply the user's decision, outside a transaction.
 
@@ -99,8 +103,12 @@ class ApprovalKind:
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
 REMOTE_KIND = "remote"  # A copy of an approval that is open on another machine of the user.
 RULE_KIND = "rule"  # A rule of an agent. It is never open, and denying it revokes it.
+ADMISSION_KIND = "admission"  # A new agent on a machine without the steward's key.
+TEAM_KIND = "team"  # All the acceptances that the definitions of the user's agents imply.
+REPORT_KIND = "report"  # A host's part of those definitions. It only travels, and is never listed.
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
+    ADMISSION_KIND: "peer.agents.admission:AdmissionApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
     "holder": "peer.agents.bindings:HolderApprovals",
     "outlet": "peer.agents.turns.senders:OutletApprovals",
@@ -108,6 +116,7 @@ _CORE_KINDS = {
     RULE_KIND: "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",
+    TEAM_KIND: "peer.agents.turns.senders:TeamApprovals",
 }
 
 
@@ -226,7 +235,7 @@ def withdraw_obsolete_approvals(peer: LocalPeer) -> None:
             if approval.kind != name or approval.id in current:
                 continue
             with peer.home.transaction():
-                store.delete(id=approval.id, state="open")
+                store.delete(id=approval.id, kind=name, state="open")
                 for other in current.values():
                     if other.subject == approval.subject:
                         require_approval(peer, other)

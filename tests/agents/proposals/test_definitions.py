@@ -213,8 +213,10 @@ def test_interrupted_approval_is_finished_by_a_tick(office: Office, path: str, s
         with pytest.raises(KeyboardInterrupt):
             decide(office.host, approval, approve=True)
     assert office.read_notes().count("as you have approved") == 1
+    office.tick()
+    office.laptop("tick")
     added = office.server(*ADD, name, "--yes", "--json").json
-    assert (len(added["routines"]), added["changed"]) == (1, path != FILE)
+    assert (len(added["routines"]), added["changed"], added["admitted"]) == (1, False, True)
     assert list_pending(office.host) == []
 
 
@@ -227,14 +229,16 @@ def test_approval_without_the_shared_folder_is_finished_later(office: Office) ->
     assert len(office.config.routines) == 1
 
 
-def test_new_agent_away_from_the_stewards_key_waits_for_the_named_command(office: Office) -> None:
+def test_new_agent_away_from_the_stewards_key_needs_no_second_approval(office: Office) -> None:
     """PROPOSE-8."""
     approval = office.propose(ROLE, "agents/greeter", instructions="Greet.")
     assert ("+Greet." in approval.text, approval.needs_terminal) == (True, False)
     decide(office.host, approval, approve=True)
     assert sorted(os.listdir(Path.home() / "agents/greeter")) == ["AGENTS.md", FILE]
-    command = office.read_notes().split("`peer ")[1].split("`")[0]
-    office.laptop(*command.split())
+    assert "greeter starts once kay" in office.read_notes()
+    office.tick()
+    assert list_pending(office.host) == []
+    office.laptop("tick")
     office.tick()
     assert "greeter" in get_authorization(office.host).list_agents()
 

@@ -317,7 +317,8 @@ def test_denial_ends_the_wait_for_an_answer_and_can_be_reversed(shop: Shop) -> N
 
 
 def test_agent_with_an_outlet_and_a_repository_needs_both_approvals(shop: Shop) -> None:
-    shop.team.configure("scout", **SANDBOXED, reads_web=True, repositories=("/shop",))
+    rights = {"reads_web": True, "repositories": ("/shop",), "accept_from": ("packer",)}
+    shop.team.configure("scout", **SANDBOXED, **rights)
     shop.run("clerk", send_note)
     approvals = list_pending(shop.team[OWNER])
     assert sorted(approval.kind for approval in approvals) == ["outlet", "sender"]

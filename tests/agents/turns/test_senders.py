@@ -225,6 +225,8 @@ def test_briefing_and_tools_show_nothing_of_an_unaccepted_agent(make_team, accep
 def test_each_sender_has_one_request_with_its_first_message_for_each_recipient(make_team) -> None:
     """CAUSE-20."""
     team = make_team(**dict.fromkeys(("ada", "ben", "cat", "ops", "pay"), lambda turn: None))
+    for recipient in ("ops", "pay"):  # A list of senders keeps it out of the team's approval.
+        team.configure(recipient, accept_from=("other",))
     for sender in ("ada", "ben", "cat"):
         team.configure(sender, **SANDBOXED)
         team.api(sender).send("ops,pay", [f"{sender} 1", f"{sender} 2"])

@@ -42,7 +42,8 @@ def test_agent_of_the_second_machine_needs_one_command(
     added = server.add_agent("backup")
     assert not added["admitted"]
     server("tick")
-    assert added["admit_command"] in laptop("status", "attention", "--json").stdout
+    laptop("tick")
+    assert f"peer approve {added['approval']}" in laptop("status", "attention", "--json").stdout
     assert laptop("member", "admit", "backup", "--json").json["host"] == "server"
     laptop("send", "backup", "Hello.")
     assert server.take_turn("backup") == ["Hello."]

@@ -14,13 +14,17 @@ from functools import cache, cached_property
 
 import click
 
+from peer.agents.admission import may_sign_for
+from peer.agents.admitter import sign_admission
 from peer.agents.connections.approvals import list_moving_agents_with_calls
 from peer.agents.connections.store import CALL
+from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.approval_fields import ask_rule_terms, edit_fields, get_draft_path
 from peer.interfaces.cli.arguments import TextCommand, reason_option
+from peer.interfaces.cli.hosts import open_steward
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
@@ -39,6 +43,7 @@ from peer.membership.stewards.signing import SigningSession
 from peer.platform.shell import quote_argument
 from peer.platform.terminal import is_terminal
 from peer.service.tick.agents import tick_unattended_agents
+from peer.trust.approvals.admissions import is_admission
 from peer.trust.approvals.decisions import check_decision, decide, list_decidable, select_approval
 from peer.trust.approvals.kinds import format_id, is_rule, suggest_decision
 from peer.trust.approvals.presentation import parse_assignments
@@ -151,6 +156,11 @@ class _ApprovalQueue:
         self._open_signing: Callable[[], SigningSession] = cache(
             lambda: open_signing(self._steward_invocation, passphrase_file)
         )
+        self._open_steward = cache(lambda: open_steward(invocation, self.peer, passphrase_file))
+
+    def _admits_here(self, approval: Approval) -> bool:
+        """Return whether approving something means signing a new agent's admission here."""
+        return is_admission(approval) and may_sign_for(self.peer, approval)
 
     @cached_property
     def _mailbox(self) -> LocalPeer | None:
@@ -201,6 +211,9 @@ class _ApprovalQueue:
             if approval.decider == "steward":
                 self._require_mailbox(approval)
                 check_signable(approval)
+            elif approve and self._admits_here(approval):
+                require_user(self.peer.caller, "decide an approval")
+                self._open_steward()  # A wrong passphrase must decide nothing.
         except SomaError as error:
             raise _mark_undecided(error, f"{format_id(approval)}: ") from None
 
@@ -248,6 +261,8 @@ class _ApprovalQueue:
         """Decide an approval, and return the outcome as JSON and as lines."""
         if approval.decider == "steward":
             return self._sign(approval, approve, reason)
+        if approve and self._admits_here(approval):
+            return self._admit(approval)
         decided = decide(
             self.peer, approval, approve=approve, reason=reason, always=always, options=options
         )
@@ -255,6 +270,15 @@ class _ApprovalQueue:
             os.remove(get_draft_path(self.peer.folder or "", approval))
         lines = [*_format_approval(decided, can_show=False)]
         return _to_json(decided), [*lines, *_format_notes(describe_next_step(decided))]
+
+    def _admit(self, approval: Approval) -> tuple[Row, list[str]]:
+        """Admit an agent at once. Its host learns of that from the roster, even if it is off."""
+        signing = self._open_steward()
+        assert signing is not None
+        sign_admission(self.peer, signing, approval)
+        note = f"{approval.agent} is admitted, and starts at the next sync of {approval.sender}"
+        decided = replace(approval, state="approved", notes=(note,))
+        return _to_json(decided), [*_format_approval(decided, can_show=False)]
 
     def _sign(self, approval: Approval, approve: bool, reason: str) -> tuple[Row, list[str]]:
         """Show a steward all of an approval, and sign the decision."""

@@ -264,6 +264,7 @@ def _finish_agent(
         "servers": servers,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
+        "approval": added.approval and added.approval.id,
         "created_files": added.created_files,
     }
 
@@ -348,7 +349,12 @@ def _format_added(outcomes: Sequence[tuple[AgentPlan, AddedAgent]]) -> Iterator[
         yield from _format_state(plan, added)
     for schedule in {added.schedule for _, added in outcomes if added.schedule}:
         yield f"this machine now syncs {schedule}, which wakes its agents"
-    if commands := [added.admit_command for _, added in outcomes if added.admit_command]:
+    if approvals := [added.approval for _, added in outcomes if added.approval]:
+        yield from (each.obstacle for each in approvals if each.obstacle)
+        yield from (note for each in approvals if each.state == "approved" for note in each.notes)
+        if ids := [each.id for each in approvals if each.state != "approved" and not each.obstacle]:
+            yield f"next: peer approve {' '.join(ids)}"
+    elif commands := [added.admit_command for _, added in outcomes if added.admit_command]:
         subject = "each" if commands[1:] else "it"
         yield f"{subject} starts by itself once you run this where the steward's key is:"
         yield from (f"  {command}" for command in commands)

@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import zip_longest
 
 import click
 
 from peer.home.keys import list_public_keys
 from peer.home.storage.paths import get_identity_dir
+from peer.home.text import Row
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
-from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.admission import AdmissionRequest, admit_peers
 from peer.membership.stewards.describe import format_key_fingerprint
+from peer.membership.stewards.signing import SigningSession
 from peer.platform.terminal import is_terminal
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.governance.documents import Roster
 
 
 @group.command(
@@ -27,14 +31,21 @@ from soma_protocol.errors import UsageError
     short_help="Make a peer that has joined a member.",
     examples=[
         "peer member admit core",
+        "peer member admit core scout",
         "peer member admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
         "peer member admit core --rekey",
         "peer member admit core --reuse --fingerprint FP",
         "peer member admit lee --steward --fingerprint FP",
     ],
 )
-@click.argument("name")
-@click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option(
+    "--fingerprint",
+    "fingerprints",
+    metavar="FP",
+    multiple=True,
+    help="The key's fingerprint; one for each NAME, in order",
+)
 @click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer join --rekey`")
 @click.option(
     "--compromised",
@@ -49,15 +60,15 @@ from soma_protocol.errors import UsageError
 def command(
     invocation: Invocation,
     *,
-    name: str,
-    fingerprint: str | None,
+    names: Sequence[str],
+    fingerprints: Sequence[str],
     rekey: bool,
     compromised: bool,
     reuse: bool,
     steward: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Admit the peer NAME as a member. `peer network show` lists those that have asked.
+    """Admit each NAME, or none if one fails. `peer network show` lists those that have asked.
 
     Anyone can apply under any name, so get the fingerprint from the key's owner.
 
@@ -68,23 +79,50 @@ def command(
         raise UsageError(
             "--reuse admits a different peer and cannot be combined with --rekey or --compromised"
         )
-    name = parse_name(name)
+    names = [*map(parse_name, names)]
+    if len({*names}) < len(names):
+        raise UsageError("a name is given twice", "give each once")
+    if names[1:] and (reuse or rekey or compromised or steward):
+        raise UsageError("only --fingerprint works with several names", "admit that peer alone")
+    if fingerprints and len(fingerprints) != len(names):
+        raise UsageError("give --fingerprint once for each name, in their order, or not at all")
     signing = open_signing(invocation, passphrase_file)
-    confirm = cache(_make_fingerprint_prompt(name))
-    confirm_similar_name = cache(_make_lookalike_prompt(name))
-    roster, changed = signing.retry_on_conflict(
-        lambda: admit_peer(
-            signing,
+    requests = [
+        AdmissionRequest(
             name,
             fingerprint,
-            confirm=confirm,
-            confirm_similar_name=confirm_similar_name,
+            cache(_make_fingerprint_prompt(name)),
+            cache(_make_lookalike_prompt(name)),
             reuse=reuse,
             rekey=rekey,
             compromised=compromised,
             steward=steward,
         )
-    )
+        for name, fingerprint in zip_longest(names, fingerprints)
+    ]
+    changed: set[str] = set()
+
+    def attempt() -> tuple[Roster, bool]:
+        try:
+            (roster, changed_names), is_signed = admit_peers(signing, requests)
+        except (HumanNeededError, NotFoundError, UsageError) as error:
+            if names[1:] and not changed:
+                error.args = (f"nobody was admitted: {error}",)
+            raise
+        changed.update(changed_names)
+        return roster, is_signed
+
+    roster, _ = signing.retry_on_conflict(attempt)
+    outcomes = [_describe(signing, roster, name, is_changed=name in changed) for name in names]
+    values = [value for value, _ in outcomes]
+    lines = [line for _, outcome in outcomes for line in outcome]
+    output.print_committed(invocation, values if names[1:] else values[0], lambda: lines)
+
+
+def _describe(
+    signing: SigningSession, roster: Roster, name: str, *, is_changed: bool
+) -> tuple[Row, list[str]]:
+    """Return the outcome for one member, as JSON and as lines."""
     member = roster.get_member(name)
     assert member is not None
     key = next(entry.key for entry in member.keys if entry.state == "active")
@@ -93,20 +131,20 @@ def command(
         "name": name,
         "fingerprint": key_fingerprint,
         "roster": roster.version,
-        "changed": changed,
+        "changed": is_changed,
     }
-    outcome = "is now a member" if changed else "is already a member"
+    outcome = "is now a member" if is_changed else "is already a member"
     lines = [f"{output.bold(name)} {outcome}  {key_fingerprint}"]
     if member.host:
         value["host"] = member.host
         lines.append(f"it is an agent of {member.host}, and starts at that machine's next sync")
 
     signer = signing.identity
-    folder = get_identity_dir(invocation.home, "peers", f"{name}@{signer.cluster}", signer.network)
+    folder = get_identity_dir(signing.home, "peers", f"{name}@{signer.cluster}", signer.network)
     # Suggest a tick only if the peer is in this home.
     if not member.host and os.path.exists(folder) and key in list_public_keys(folder):
         lines.append(f"next: peer tick --as {name}")
-    output.print_committed(invocation, value, lambda: lines)
+    return value, lines
 
 
 def _make_fingerprint_prompt(name: str) -> Callable[[str], bool]:
