@@ -113,5 +113,5 @@ def format_action(row: JournalAction) -> str:
         suffix = ", which started and whose outcome is unknown" if is_unknown else ""
         return f"{row.kind.replace('_', ' ')}{suffix}"
     recipient = f" to {row.to}" if row.to else ""
-    states = {"held": ", held for approval", "dropped": ", refused", "erased": ", erased"}
+    states = {"held": ", held for approval", "dropped": ", not sent", "erased": ", erased"}
     return f"{row.kind} {row.id[:8]}{recipient}{states.get(row.result or '', '')}"

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.agents.lead.choice import find_goal_agent
+from peer.agents.definition.config import load_agent_config
+from peer.agents.lead.choice import find_goal_agent, list_goal_agents
 from peer.agents.peers import open_host
 from peer.agents.requests.board import load_board
 from peer.home.local_peer import LocalPeer
@@ -15,7 +16,13 @@ from soma_protocol.errors import HomeError
 def list_idle_goals(agent: LocalPeer) -> list[str]:
     """Return the ids of the goals that are an agent's task, and on which no request is working."""
     goals = get_authorization(agent).policy.goals
-    ids = [goal.id for goal in goals if find_goal_agent(agent, goal.id) == agent.name]
+    is_lead = load_agent_config(agent.home).lead
+    ids = [
+        goal.id
+        for goal in goals
+        if is_lead or len(list_goal_agents(agent, goal.id)) == 1  # This opens no other database.
+        if find_goal_agent(agent, goal.id) == agent.name
+    ]
     if not ids:
         return []
     requests = load_board(agent).requests

@@ -15,6 +15,7 @@ from peer.agents.requests.board import load_board
 from peer.agents.runner.launcher import describe_agent
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.bus.health.liveness import list_confirmed_deaths
+from peer.bus.mail.assignments import AssignmentStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count
@@ -79,7 +80,7 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
         elif statuses[name].stalled_routines and not statuses[name].reason:
             troubles.append(Trouble(f"routine/{name}", f"{name} cannot run one of its routines."))
     requests = {request.id: request for request in load_board(host).requests}
-    troubles += _list_stalls(requests, lead, stopped)
+    troubles += _list_stalls(requests, lead, stopped, _load_dependencies(host, lead))
     troubles += _list_failures(requests, lead)
     for name, status in statuses.items():
         text = f"{name} has {format_count(status.failed_requests, 'failed request')}."
@@ -89,8 +90,18 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
     return troubles
 
 
+def _load_dependencies(host: LocalPeer, lead: str) -> dict[str, list[str]]:
+    """Return the earlier steps of each of the lead's open requests, which it may have forgotten."""
+    with open_home_peer(host, host.full_address(lead)) as agent:
+        assignments = agent.home[AssignmentStore].list_open() if agent else []
+    return {each.id: [earlier.id for earlier in each.after] for each in assignments}
+
+
 def _list_stalls(
-    requests: Mapping[str, RequestSummary], lead: str, stopped: list[str]
+    requests: Mapping[str, RequestSummary],
+    lead: str,
+    stopped: list[str],
+    dependencies: Mapping[str, list[str]],
 ) -> Iterator[Trouble]:
     """Yield the open requests of the agents that take no turns."""
     for request in requests.values():
@@ -100,6 +111,8 @@ def _list_stalls(
         if request.sender == lead and not (parent and _waits_for(parent, request)):
             continue  # The lead has given it up, which its agent's copy does not show.
         text = f"{_name_request(request, lead)} is stalled at {request.agent}."
+        if earlier := dependencies.get(request.id):
+            text += f" It needs the answer to {' and '.join(each[:8] for each in earlier)}."
         for other in requests.values():
             if other.sender == lead and other is not parent and _waits_for(other, request):
                 text += f" Your request {other.id[:8]} comes after it."

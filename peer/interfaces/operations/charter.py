@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Annotated
 
 from peer.home.config.toml_source import read_source
@@ -47,7 +47,7 @@ def add_goal(
         lambda: charters.add_goal(signing, target, id, text)
     )
     outcome = "is now a goal" if changed else "is already a goal"
-    hint = _describe_routing(signing, id) if changed else ""
+    hint = _describe_routing(signing, [id])[id] if changed else ""
     return _report(charter, _describe_goal(charter, id), outcome, changed=changed, hint=hint)
 
 
@@ -123,11 +123,17 @@ def sign_charter(
     """
     draft = read_draft(file, scope)
     target = resolve_scope(signing, scope or draft.scope)
+    current = charters.list_charters(signing.load_readable_catalog())
+    earlier = {goal for each in current if each.scope == target for goal in each.goals}
     charter, changed = charters.sign_draft(signing, target, draft)
     outcome = "is now in effect" if changed else "already matches the draft"
     lines = [f"charter {charter.version} of {'the network' if target == '*' else target} {outcome}"]
     if changed:
         lines.append("peers apply the new charter from their next tick")
+        new_ids = [
+            goal.id for goal in charter.goals if goal.state == "active" and goal not in earlier
+        ]
+        lines += (f"{id}: {hint}" for id, hint in _describe_routing(signing, new_ids).items())
     return Result({"scope": target, "version": charter.version, "changed": changed}, lines)
 
 
@@ -152,11 +158,11 @@ def _check_entry(noun: str, id: str, text: str) -> None:
         raise UsageError(f"the {noun}'s text is empty; describe the {noun}")
 
 
-def _describe_routing(signing: SigningSession, goal_id: str) -> str:
-    """Say which agent a new goal wakes, as far as this machine knows."""
+def _describe_routing(signing: SigningSession, ids: Sequence[str]) -> dict[str, str]:
+    """Say which agent each new goal wakes, as far as this machine knows."""
     if not any(member.host and member.active for member in load_admitted_roster(signing).members):
-        return "to have an agent work on goals: peer agent add NAME DIR --lead"
-    return describe_goal_routing(signing, goal_id)
+        return dict.fromkeys(ids, "to have an agent work on goals: peer agent add NAME DIR --lead")
+    return describe_goal_routing(signing, ids) if ids else {}
 
 
 def _describe_goal(charter: Charter, id: str) -> Row:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from peer.agents.lead.choice import NAMING_ADVICE, find_goal_agent, list_goal_agents
@@ -15,8 +16,8 @@ from peer.trust.governance.refresh import read_local_documents
 from soma_protocol.errors import SomaError
 
 
-def describe_goal_routing(signing: SigningSession, goal_id: str) -> str:
-    """Say which agent gets a goal that has just been signed, as the steward's machine sees it."""
+def describe_goal_routing(signing: SigningSession, ids: Sequence[str]) -> dict[str, str]:
+    """Say which agent gets each goal that was just signed, as the steward's machine sees it."""
     steward = signing.identity
     machines = [
         (folder, identity)
@@ -28,13 +29,15 @@ def describe_goal_routing(signing: SigningSession, goal_id: str) -> str:
         with suppress(SomaError):
             host = open_peer(folder, identity, clock=signing.clock)
             with closing(host.home):
-                return _describe_recipient(host, goal_id)
-    return f"it wakes the lead or the only agent; without either, {NAMING_ADVICE}"
+                read_local_documents(host)
+                fetch_presence(host)
+                return {goal_id: _describe_recipient(host, goal_id) for goal_id in ids}
+    return dict.fromkeys(
+        ids, f"it wakes the lead or the only agent; without either, {NAMING_ADVICE}"
+    )
 
 
 def _describe_recipient(host: LocalPeer, goal_id: str) -> str:
-    read_local_documents(host)
-    fetch_presence(host)
     if not list_goal_agents(host, goal_id):
         return "it applies to none of your agents"
     name = find_goal_agent(host, goal_id)
