@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from peer.agents.briefing.models import OpenRequest as OpenRequest
     from peer.agents.briefing.models import RecentTurn as RecentTurn
     from peer.agents.briefing.models import SentItem as SentItem
-    from peer.agents.briefing.models import Teammate as Teammate
-    from peer.agents.briefing.models import TopicRecord as TopicRecord
     from peer.agents.briefing.models import TurnBriefing as TurnBriefing
     from peer.agents.briefing.models import TurnBudget as TurnBudget
     from peer.agents.briefing.models import TurnCall as TurnCall
@@ -40,6 +38,9 @@ if TYPE_CHECKING:
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.snapshots.changes import FileNotice as FileNotice
     from peer.agents.status import AgentSummary as AgentSummary
+    from peer.agents.teammates.models import TeamAlert as TeamAlert
+    from peer.agents.teammates.models import Teammate as Teammate
+    from peer.agents.teammates.models import TopicRecord as TopicRecord
     from peer.agents.turn import SearchResult as SearchResult
     from peer.agents.workspace.store import ProposedChange as ProposedChange
     from peer.bus.mail.cancel import Cancelled as Cancelled
@@ -96,13 +97,12 @@ _MODULES = {
     "peer.agents.status": ("AgentSummary",),
     "peer.agents.snapshots.changes": ("FileNotice",),
     "peer.agents.turn": ("SearchResult", "Turn"),
+    "peer.agents.teammates.models": ("TeamAlert", "Teammate", "TopicRecord"),
     "peer.agents.briefing.models": (
         "JournalTurn",
         "OpenRequest",
         "RecentTurn",
         "SentItem",
-        "Teammate",
-        "TopicRecord",
         "TurnBriefing",
         "TurnBudget",
         "TurnCall",

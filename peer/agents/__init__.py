@@ -6,6 +6,7 @@
     turns       The causes of turns, their states, and the limits.
     lead        The agent that gets the goals, and its host's notes about the team.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
+    teammates   One description of the team, and the choice of the agent for a question.
     assignments The choice of one agent for a request to a squad, an offer or a goal.
     routines    Standing work: schedules, conditions, watched folders and reminders.
     connections The calls to HTTP APIs, MCP servers and mailboxes, with secrets and approvals.

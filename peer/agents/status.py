@@ -32,10 +32,11 @@ from peer.agents.snapshots.changes import (
     find_snapshot_error,
     load_changes,
 )
+from peer.agents.teammates.presence import Observer
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.omissions import list_omissions
 from peer.bus.delivery.spending import list_remote_usage
-from peer.bus.health.liveness import is_stale
+from peer.bus.health.liveness import UNRESPONSIVE_STATES
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.bus.mail.sender import find_message
@@ -45,7 +46,6 @@ from peer.home.agent_facts import (
     is_agent_home,
     list_agent_folders,
 )
-from peer.home.clock import read_clock
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage import state_keys
@@ -244,26 +244,22 @@ def open_agent_records(peer: LocalPeer, name: str) -> Iterator[LocalPeer | None]
 
 
 def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Iterator[AgentSummary]:
-    roster = get_authorization(peer).roster
+    roster, observer = get_authorization(peer).roster, Observer(peer, peer)
     for member in roster.members if roster else ():
         if not (roster and member.active and member.host) or member.host == host:
             continue
-        neighbour = peer.home.neighbours.all().get(member.name)
         if not (of_all_users or roster.have_same_user(host, member.host)):
             continue
-        status = AgentStatus(state="joining", reason=f"{member.host} has not started it yet")
-        if neighbour is not None and neighbour.lifecycle == "left":
+        presence = observer.assess(member.name)
+        if presence.liveness["left"]:
             continue
-        if neighbour is not None and neighbour.agent:
-            status = AgentStatus(**json.loads(neighbour.agent))
-            if neighbour.state in ("suspect", "dead"):
-                reason = f"{member.host} has stopped writing its heartbeat"
-                is_outdated = (status.last_turn_at or 0) < peer.clock.wall_ms() - DAY_MS
-                status = replace(status, state="offline", reason=reason)
-                if is_outdated:
-                    status = replace(status, daily_cost=0, has_unknown_cost=False)
-            elif status.state in ("idle", "busy") and is_stale(neighbour, read_clock(peer.clock)):
-                status = replace(status, state="unknown")
+        status = presence.status or AgentStatus(state="joining", reason=presence.reason)
+        if presence.state in UNRESPONSIVE_STATES:
+            status = replace(status, state="offline", reason=presence.reason)
+            if (status.last_turn_at or 0) < peer.clock.wall_ms() - DAY_MS:
+                status = replace(status, daily_cost=0, has_unknown_cost=False)
+        elif status.state in ("idle", "busy") and presence.is_stale:
+            status = replace(status, state="unknown")
         summary = _summarize(member.name, member.host, status, is_local=False)
         if peer.name == host and roster.have_same_user(host, member.host):
             summary = replace(summary, copies=copy_status.describe_held_copy(peer, member.name))

@@ -173,7 +173,7 @@ PLANTED = [
 def test_import_linter_reports_deliberately_added_cycles_and_layering_violations(
     root: Path, tmp_path: Path
 ) -> None:
-    cycle = ("peer.knowledge.questions.routing", "peer.knowledge.questions.history")
+    cycle = ("peer.knowledge.questions.lookup", "peer.knowledge.questions.history")
     imports = [cycle, cycle[::-1], *(entry[:2] for entry in PLANTED)]
     result = lint_with_planted_imports(root, tmp_path, imports)
     assert result.returncode == 1, result.stdout + result.stderr

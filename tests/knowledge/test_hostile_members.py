@@ -6,11 +6,11 @@ from collections import Counter
 
 import pytest
 
+from peer.agents.teammates.asking import ask_question
 from peer.knowledge.insights import feedback
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from peer.knowledge.insights.relevance import Scope, match_insights
-from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.storage import index as knowledge_index
 from soma_protocol.messages import Body, Dispute, Insight, Question
 from tests.support.insights import (

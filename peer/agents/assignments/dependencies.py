@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from peer.agents.assignments.answers import Reply, list_received_answer
 from peer.agents.assignments.listings import queue_automatic
+from peer.agents.teammates import routing
 from peer.agents.turns.causes import is_cancelled_question
 from peer.agents.turns.outcomes import explain_absence, is_asking_agent, is_recalled
 from peer.agents.turns.store import TurnStore
@@ -19,7 +20,7 @@ from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.knowledge.questions import history, routing
+from peer.knowledge.questions import history
 from peer.trust.members import find_epoch, has_left
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.errors import NotFoundError

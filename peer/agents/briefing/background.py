@@ -6,10 +6,12 @@ texts, every later request would fail too, so the rejected turn is repeated once
 
 from __future__ import annotations
 
-from peer.agents.briefing.models import Teammate, TurnBriefing
+from peer.agents.briefing.models import TurnBriefing
+from peer.agents.teammates.models import Teammate
 from soma_protocol.records import replace
 
 _NO_WORK = {"work": "", "open_requests": [], "similar_requests": [], "omitted_requests": 0}
+_NO_WORK |= {"reason": "", "alerts": [], "omitted_alerts": 0}
 
 
 def remove_background(briefing: TurnBriefing) -> TurnBriefing:

@@ -1,12 +1,12 @@
 """Reduce a briefing to the parts that a confined turn may see (ORIGIN-3).
 
 It is rebuilt from the listed fields, so a new field is empty here until it is added. Messages,
-insights, routines and proposals have been filtered at their sources, as the memories are later.
+insights, routines, proposals and the team are filtered at their sources, as the memories are later.
 """
 
 from __future__ import annotations
 
-from peer.agents.briefing.models import JournalTurn, Teammate, TurnBriefing, TurnCause
+from peer.agents.briefing.models import JournalTurn, TurnBriefing, TurnCause
 from peer.agents.connections.store import CALL
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.sight import Sight
@@ -45,7 +45,7 @@ def confine_briefing(briefing: TurnBriefing, sight: Sight) -> TurnBriefing:
         memories=(),
         routines=briefing.routines,
         proposals=briefing.proposals,
-        team=[_hide_work(row) for row in briefing.team],
+        team=briefing.team,
         recent_turns=[row for row in briefing.recent_turns if row.id in sight.turn_ids],
         open_alerts=[row for row in briefing.open_alerts if row.id in sight.ids],
         requests=[row for row in briefing.requests if row.id in sight.ids & {sight.request_id}],
@@ -67,18 +67,3 @@ def confine_briefing(briefing: TurnBriefing, sight: Sight) -> TurnBriefing:
 def _keep_calls(row: JournalTurn) -> JournalTurn:
     calls = [action for action in row.actions if action.kind == CALL]
     return JournalTurn.from_row(row | {"summary": "", "error": "", "actions": calls})
-
-
-def _hide_work(row: Teammate) -> Teammate:
-    return Teammate(
-        name=row.name,
-        is_agent=row.is_agent,
-        role=row.role,
-        state=row.state,
-        work="",
-        reputation=row.reputation,
-        record=row.record,
-        open_requests=[],
-        similar_requests=[],
-        omitted_requests=0,
-    )

@@ -13,6 +13,7 @@ from typing import Any, Self
 from peer.agents.journal.descriptions import JournalAction, QuotedMessage
 from peer.agents.routines.status import RoutineStatus
 from peer.agents.snapshots.changes import FileNotice
+from peer.agents.teammates.models import Teammate
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.store import LINKED
 from peer.agents.workspace.store import ProposedChange
@@ -291,52 +292,6 @@ class TurnOffer(TypedRow):
     sender: str
     to: str
     text: str
-
-
-class TopicRecord(TypedRow):
-    """A teammate's record on one topic.
-
-    Attributes:
-        topic: The topic, or `general`.
-        insights: The number of its insights.
-        answers: The number of its answers.
-        helped: The number of ratings that these have helped.
-        wrong: The number of ratings that they were wrong.
-    """
-
-    topic: str
-    insights: int
-    answers: int
-    helped: int
-    wrong: int
-
-
-class Teammate(TypedRow):
-    """A trusted peer.
-
-    Attributes:
-        name: Its name.
-        is_agent: Whether it is an agent, and not a person.
-        role: Its role, or "".
-        state: An agent's state such as `idle`, or else its liveness such as `dead`.
-        work: Its current work, or "".
-        reputation: From 0 to 1.
-        record: Its main topics.
-        open_requests: The titles of those of its open requests that the reader may see.
-        similar_requests: Those titles that resemble the request of the reader's turn.
-        omitted_requests: The number of further titles that did not fit.
-    """
-
-    name: str
-    is_agent: bool
-    role: str
-    state: str
-    work: str
-    reputation: float
-    record: Sequence[TopicRecord]
-    open_requests: Sequence[str]
-    similar_requests: Sequence[str]
-    omitted_requests: int
 
 
 class TurnInsight(TypedRow):

@@ -37,6 +37,7 @@ class Presence(NamedTuple):
         is_available: Whether it would get a question now, and as an agent could take a turn.
         announced_at: The time of the heartbeat with `status` by its own clock, or None if the
             status is first-hand.
+        is_stale: Whether that heartbeat is old, even if only because this machine has slept.
     """
 
     liveness: Row
@@ -45,6 +46,7 @@ class Presence(NamedTuple):
     reason: str
     is_available: bool
     announced_at: int | None
+    is_stale: bool
 
 
 class Observer:
@@ -87,13 +89,14 @@ class Observer:
         heartbeat = witness.home.neighbours.all().get(name)
         row = self._read_liveness(witness, name)
         status, announced_at, state = self._read_local_status(name), None, row["state"]
-        is_alive = state == "alive"
+        is_alive, is_stale = state == "alive", False
         if status and state != "revoked" and not row["left"]:
             state, is_alive = "alive", True
         elif heartbeat:
             status = AgentStatus(**json.loads(heartbeat.agent)) if heartbeat.agent else None
             announced_at, now = heartbeat.at, read_clock(witness.clock)
-            if state == "unknown" and not liveness.is_stale(heartbeat, now):
+            is_stale = liveness.is_stale(heartbeat, now)
+            if state == "unknown" and not is_stale:
                 # The age of a first heartbeat is unknown, but its author may well be there.
                 measured = liveness.evaluate_liveness(witness, self._authorization, heartbeat, now)
                 is_alive = measured == "alive"
@@ -107,7 +110,8 @@ class Observer:
         is_paused = status is not None and status.state == "paused"
         state = status.state if status and state == "alive" else state
         reason = self._explain_state(name, state, status)
-        return Presence(row, status, state, reason, is_alive and not is_paused, announced_at)
+        is_available = is_alive and not is_paused
+        return Presence(row, status, state, reason, is_available, announced_at, is_stale)
 
     def _read_liveness(self, witness: LocalPeer, name: str) -> Row:
         row = self._tables[witness.name].get(name) or _UNSEEN | {"name": name}

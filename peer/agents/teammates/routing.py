@@ -189,9 +189,14 @@ def _measure_fits(words: Sequence[str], evidence: Sequence[_Evidence]) -> dict[s
     best: dict[str, dict[str, float]] = defaultdict(dict)
     for each, match in zip(evidence, matches, strict=True):
         weight = _WEIGHTS[each.kind] * (_HELPED_FACTOR if each.has_helped else 1)
-        score = weight * sum(len(holders[stem]) ** -0.5 for stem in sorted(match))
+        score = weight * sum(_weigh_word(stem, len(holders[stem])) for stem in sorted(match))
         best[each.address][each.kind] = max(score, best[each.address].get(each.kind, 0))
     return {address: sum(scores.values()) for address, scores in best.items()}
+
+
+def _weigh_word(stem: str, member_count: int) -> float:
+    """Weigh a word that some members have. A short one, such as `out`, says a little less."""
+    return float(min(len(stem) / _SHORTEST_ROOT, 1) ** 0.25 / member_count**0.5)
 
 
 def _is_same_word(first: str, second: str) -> bool:

@@ -110,8 +110,8 @@ def _notify_sender(
     )
     if needs_owner and not cause.text:
         text = (
-            f"Your message waits until the owner of {agent.name} lets it take messages from you. "
-            "It is delivered then, so do not send it again."
+            f"{agent.name} gets your message as soon as its owner lets it take messages from you. "
+            "Do not send it again."
         )
         mark_notified = partial(agent.home[TurnStore].save_cause, cause._replace(text=text))
         _send_notice(agent, message, text, mark_notified, is_last=False)

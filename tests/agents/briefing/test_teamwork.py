@@ -171,7 +171,7 @@ def test_titles_reach_the_users_other_machine_but_no_colleague(tmp_path, monkeyp
 
 @pytest.mark.costly
 @pytest.mark.parametrize("names", [["reader"], ["reader", "busy"]])
-def test_briefing_names_the_tools_to_share_and_rate_only_if_there_is_a_teammate(
+def test_briefing_names_the_tool_to_share_for_a_teammate_and_to_rate_for_an_insight(
     make_team, names: list[str]
 ) -> None:
     team = make_team(**dict.fromkeys(names, rest))
@@ -179,4 +179,8 @@ def test_briefing_names_the_tools_to_share_and_rate_only_if_there_is_a_teammate(
     team.run()
     wake(team, "reader")
     prompt = team.prompts["reader"][-1]
-    assert ["share_insight" in prompt, "rate_insight" in prompt] == [len(names) > 1] * 2
+    assert ["share_insight" in prompt, "rate_insight" in prompt] == [len(names) > 1, False]
+    team.api().share("Birch charges 14 euros.")
+    team.api().send("reader", "What does Birch charge?")
+    team.run()
+    assert "`rate_insight`" in team.prompts["reader"][-1]

@@ -10,12 +10,12 @@ import pytest
 
 from peer import Peer, Turn
 from peer.agents.definition.config import AgentConfig, save_agent_config
+from peer.agents.teammates.asking import ask_question
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.limits import pause_agent
 from peer.bus.mail.replies import resolve_opinion_target
 from peer.bus.mail.send import send_items
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import list_recent_questions
 from peer.service.tick import questions
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR

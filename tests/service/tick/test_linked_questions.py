@@ -9,12 +9,12 @@ import pytest
 
 from peer import Peer, Turn
 from peer.agents.definition.config import AgentConfig, save_agent_config
+from peer.agents.teammates.asking import ask_question
 from peer.agents.turn import run_turn_in_process
 from peer.bus.mail.replies import resolve_opinion_target
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operations.knowledge.search import recall
 from peer.knowledge.questions import history
-from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.findings import find_referral
 from peer.service.tick import linked_questions
 from peer.trust.governance.muting import set_muted

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Annotated
 
+from peer.agents.teammates.asking import ask_question
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.cancel import Cancelled
 from peer.bus.mail.exports import list_linked_clusters
@@ -31,7 +32,6 @@ from peer.knowledge.insights.curation import replacing
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
 from peer.knowledge.insights.visibility import must_stay
-from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.findings import has_left_cluster
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Dispute, Endorsement, Insight

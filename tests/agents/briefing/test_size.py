@@ -1,0 +1,56 @@
+"""The size of the first request of a trivial turn in a real team."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from peer.agents.runner import launcher, lifecycle
+from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.engine.run import run_engines
+from peer.home.config.settings import load_settings
+from tests.support.agents.five_agents import AGENTS, FiveAgents
+from tests.support.agents.five_agents import five as five  # noqa: PLC0414
+from tests.support.agents.model_replies import build_reply
+from tests.support.servers.json_server import serve_json
+
+pytestmark = pytest.mark.integration
+GOAL = "Launch the new website of Miller's bakery by the end of March, and win ten more clients."
+TOPICS = {
+    "boss": ("planning", "clients", "deadlines"),
+    "writer": ("copywriting", "newsletter", "style"),
+    "coder": ("python", "frontend", "testing"),
+    "research": ("prices", "competitors", "keywords"),
+    "ops": ("nginx", "backups", "domains"),
+}
+
+
+@pytest.mark.parametrize("name", ["boss", "writer"])
+def test_first_request_in_a_team_of_five_has_under_7000_bytes(five: FiveAgents, name: str) -> None:
+    """BRIEF-3."""
+    for author, topics in TOPICS.items():
+        for topic in topics:
+            five.api(author).share(f"The {topic} need a review each month.", topics=[topic])
+    five.laptop("charter", "goal", "add", "launch", GOAL)
+    five.sync(2)
+    for each in AGENTS:  # A first turn also has the digest for newcomers.
+        five.take_turn(each)
+        five.ask(each, "Are you ready for the bakery's launch?", lambda _: "Yes, I am ready.")
+    five.sync()
+    agent = five.peers[name]
+    with serve_json(lambda _: build_reply("At nine.")) as (url, requests):
+        five.laptop("config", "set", "providers.local.url", url)
+        five.laptop("agent", "add", name, "--engine", "local:small", "--no-sandbox", "--yes")
+        for peer in (agent, five.peers["kay"]):
+            peer.settings = load_settings(five.peers["kay"].folder or "", {})
+        five.api().send(name, "When do you open?", kind="question")
+        five.tick(name)
+        turn = lifecycle.begin_turn(agent)
+        assert turn is not None
+        launcher.write_briefing(agent, turn, launcher.get_turn_folder(agent.folder or "", turn.id))
+        result = run_engines(RunningTurn(agent, five.peers["kay"], turn.id))
+    assert result.text == "At nine.", result
+    text = json.dumps(requests[0])
+    assert [part in text for part in (GOAL, "backups", "agent on server", " team")] == [True] * 4
+    assert int(requests[0]["headers"]["Content-Length"]) < 7_000
