@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 
 from peer.agents.definition.config import SECRET_KEY, AgentConfig
 from peer.engines.environment import PRIVATE_NAMES_VARIABLE, load_account
+from peer.engines.providers import list_providers
 from peer.engines.selection.engines import get_engine, list_missing_secrets
 from peer.engines.selection.status import list_engine_programs
 from peer.engines.variables import override_environment
@@ -40,9 +41,10 @@ def use_logins(folder: str | None) -> Iterator[None]:
 def list_engines_using(host: LocalPeer, config: AgentConfig, variable: str) -> list[str]:
     """Return those of an agent's engines that would log in with a variable."""
     names = []
+    known = {*list_engine_programs(host), *list_providers(host.settings)}
     for name in dict.fromkeys(entry.partition(":")[0] for entry in config.all_engines):
         with suppress(UsageError):  # `peer agent add` reports its settings.
-            if name in list_engine_programs(host) and _select_used(host, name, [variable]):
+            if name in known and _select_used(host, name, [variable]):
                 names.append(name)
     return names
 
@@ -68,13 +70,24 @@ def describe_shell_login(host: LocalPeer, agent: str, engine: str, present: set[
     return f"{engine} needs {keys}, which only your shell has; store it with {commands}"
 
 
-def suggest_login(host: LocalPeer, agent: str, folder: str | None, engine: str) -> str:
-    """Return the step after an engine has refused an agent's login, or has none."""
-    program = get_engine(host, engine)
+def find_login_command(host: LocalPeer, agent: str, folder: str | None, engine: str) -> str:
+    """Return the command to run after an engine has refused an agent's login, or "" if none."""
     # A stored variable takes precedence over the program's own login.
-    keys = _select_used(host, engine, [*load_logins(folder)])
-    if not keys and re.fullmatch(SECRET_KEY, program.key_source):
-        keys = [program.key_source]
-    if keys:
-        return f"enter a valid key with `peer agent secret {agent} {keys[0]}`"
-    return f"run `{program.login_command}`" if program.login_command else "log it in"
+    if keys := _select_used(host, engine, [*load_logins(folder)]):
+        return f"peer agent secret {agent} {keys[0]}"
+    provider = list_providers(host.settings).get(engine)
+    if provider is None:
+        return get_engine(host, engine).login_command
+    if not provider.key:  # The next attempt then asks for the value.
+        variable = f"{engine.upper().replace('-', '_')}_API_KEY"
+        return f"peer config set {provider.section}.key {variable}"
+    is_variable = re.fullmatch(SECRET_KEY, provider.key)
+    return f"peer agent secret {agent} {provider.key}" if is_variable else ""
+
+
+def suggest_login(host: LocalPeer, engine: str, command: str) -> str:
+    """Return the next step, given the result of `find_login_command`."""
+    if command:
+        return f"run `{command}`"
+    provider = list_providers(host.settings).get(engine)
+    return f"put a valid key into {provider.key}" if provider else "log it in"

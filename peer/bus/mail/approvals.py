@@ -101,8 +101,7 @@ class RemoteApprovals(ApprovalKind):
         store = self.peer.home[ApprovalStore]
         copies = [copy for copy in store.select(kind=REMOTE_KIND) if self._is_current(copy)]
         # Several hosts can ask for the team's approval, which is listed once.
-        ranked = sorted(copies, key=lambda copy: ("open", _DECIDED, _IN_EFFECT).index(copy.state))
-        chosen = {copy.id: copy for copy in ranked}
+        chosen = {copy.id: copy for copy in sorted(copies, key=self._rank)}
         for copy in (copy for copy in copies if chosen[copy.id] is copy):
             host = copy.details["host"]
             is_team = copy.details["kind"] == TEAM_KIND
@@ -126,6 +125,12 @@ class RemoteApprovals(ApprovalKind):
                 fields={} if is_team else copy.details["fields"],
                 **{name: copy.details[name] for name in _DETAILS},
             )
+
+    def _rank(self, copy: Approval) -> tuple[int, bool]:
+        """Prefer the copy that is furthest along, and then one whose host can apply a decision."""
+        host = self.peer.home.neighbours.all().get(copy.details["host"])
+        is_alive = host is not None and host.state == "alive"
+        return ("open", _DECIDED, _IN_EFFECT).index(copy.state), is_alive
 
     def _is_current(self, copy: Approval) -> bool:
         host, kind, agent = (copy.details[name] for name in ("host", "kind", "agent"))

@@ -37,7 +37,6 @@ class ApiEngine(DriverEngine):
     def __init__(self, provider: Provider) -> None:
         self._provider = provider
         self.login_command = f"peer config set {provider.section}.key FILE"
-        self.key_source = provider.key
         # The tools run on this interpreter, which the sandbox must therefore be able to read.
         self.arguments: Sequence[str] = (os.path.realpath(sys.executable),)
 

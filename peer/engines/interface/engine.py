@@ -240,7 +240,6 @@ class Engine(ABC):
     program: str
     install_hint: str
     login_command = ""
-    key_source = ""  # The variable or the file that is its only login, if it has such a one.
     always_needs_login = False  # Whether it refuses to start without one, even for a gateway.
     accepts_live_input = True
     runs_tasks = True

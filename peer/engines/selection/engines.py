@@ -99,7 +99,13 @@ def select_engine_variables(
 
 
 def pause_engine(
-    peer: LocalPeer, candidate: Candidate, engine: Engine, event: EngineEvent, *, is_trusted: bool
+    peer: LocalPeer,
+    candidate: Candidate,
+    engine: Engine,
+    event: EngineEvent,
+    *,
+    is_trusted: bool,
+    login_command: str = "",
 ) -> int | None:
     """Start a cooldown if an event reports a usage limit, an outage or a failed login.
 
@@ -109,6 +115,7 @@ def pause_engine(
         engine: That engine.
         event: The final event of its run.
         is_trusted: Whether only the user has influenced the run.
+        login_command: The fix for a failed login, if it is not the engine's own.
 
     Returns:
         The end of the cooldown in Unix milliseconds, or None if there is no such error.
@@ -124,5 +131,6 @@ def pause_engine(
     )
     error = one_line(event.error, 300)
     kind = event.error_kind or classify_message(event.error)
-    rate_limits.start_cooldown(peer, name, error, until_ms, engine.login_command, kind)
+    command = login_command or engine.login_command
+    rate_limits.start_cooldown(peer, name, error, until_ms, command, kind)
     return until_ms

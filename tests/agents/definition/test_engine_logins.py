@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.agents.connections.secrets import load_secret
-from peer.agents.definition.engine_logins import load_logins, suggest_login, use_logins
+from peer.agents.definition.engine_logins import find_login_command, load_logins, use_logins
 from peer.engines.environment import build_user_environment
 from tests.support.agent_machines import ADD, Machine, create_laptop
 
@@ -44,7 +44,7 @@ def test_printed_command_stores_the_shells_login(laptop: Machine, engine: str, k
         assert os.environ[key] == VALUE
         assert load_secret(clerk, key) is None  # No connection can name it.
         assert key not in build_user_environment(str(laptop.home))  # Nor does a teammate get it.
-        assert f"peer agent secret clerk {key}" in suggest_login(
+        assert f"peer agent secret clerk {key}" in find_login_command(
             host, "clerk", clerk.folder, engine
         )
     again = laptop(*ADD, "clerk", "--engine", f"{engine}:other", "--yes", env=shell)

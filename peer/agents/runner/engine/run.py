@@ -16,7 +16,12 @@ from functools import cache, partial
 from peer.agents.briefing.background import has_background
 from peer.agents.briefing.models import TurnBriefing, decode_briefing
 from peer.agents.briefing.prompt import split_briefing
-from peer.agents.definition.engine_logins import describe_shell_login, suggest_login, use_logins
+from peer.agents.definition.engine_logins import (
+    describe_shell_login,
+    find_login_command,
+    suggest_login,
+    use_logins,
+)
 from peer.agents.definition.engine_options import (
     find_answer_problem,
     find_engine_problem,
@@ -313,13 +318,16 @@ class _EngineChain:
                 error=f"{suspicion or REJECTED} ({name}): {event.error}{remedy}",
                 has_background=may_differ or bool(suspicion),
             )
-        until_ms = pause_engine(self._turn.host, candidate, engine, event, is_trusted=False)
+        host, agent = self._turn.host, self._turn.peer
+        login = find_login_command(host, agent.name, agent.folder, name) if kind == "login" else ""
+        until_ms = pause_engine(
+            host, candidate, engine, event, is_trusted=False, login_command=login
+        )
         if until_ms is None:
             return TurnResult(error=f"{name} failed: {event.error}")
         cause = one_line(event.error, _MAX_CAUSE_CHARS)
         if kind == "login":
-            agent = self._turn.peer
-            remedy = suggest_login(self._turn.host, agent.name, agent.folder, name)
+            remedy = suggest_login(host, name, login)
             return _postpone(f"{name} is not logged in; {remedy} ({cause})")
         if kind == "usage_limit":
             options = " ".join(
