@@ -25,7 +25,7 @@ from peer.bus.mail.restricted import name_insight_readers
 from peer.bus.mail.send import Sent
 from peer.home.agent_facts import exports_insights
 from peer.home.caller import get_turn_path
-from peer.home.text import format_insight_age, one_line
+from peer.home.text import format_insight_time, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
@@ -35,6 +35,7 @@ from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operation import find_operation
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights, describe_matches
 from peer.interfaces.operations.message.reply import reply as reply_operation
+from peer.knowledge.objections import append_objections
 from peer.knowledge.questions.findings import is_searched_above
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import SomaError, UsageError
@@ -202,10 +203,11 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
             yield f"{part}a file, {hit.at[:10]}:"
             yield quote_untrusted(hit.id)
         else:
-            written = f"{hit.at[:10]}, {format_insight_age(hit.age_s)}"
+            written = format_insight_time(hit.at_ms, hit.age_s)
             written += f", {hit.hidden_reason}" if hit.hidden_reason else ""
+            written += "".join(f", corrected by {id[:ID_CHARS]}" for id in hit.corrected_by)
             yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {written}:"
-        yield quote_untrusted(one_line(hit.text, _MAX_HIT_CHARS))
+        yield quote_untrusted(append_objections(one_line(hit.text, _MAX_HIT_CHARS), hit.objections))
     if is_searched_above(peer.local):
         yield "Distant clusters were not searched. A question to `all` searches them."
 
