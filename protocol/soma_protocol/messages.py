@@ -394,10 +394,16 @@ class Relay:
 
 @record(kw_only=True)
 class Copies:
-    """The body of a direct message that brings some of its author's restricted items."""
+    """The body of a direct message that brings some of its author's restricted items.
+
+    Attributes:
+        key: Only from a host to its agent: the key under which the host has received the items,
+            which are then those of other peers.
+    """
 
     kind: ClassVar[str] = "copies"
     items: tuple[dict[str, Any], ...]
+    key: Key | None = None
 
 
 @record(kw_only=True)

@@ -12,7 +12,8 @@ from peer.agents.definition.config import Connection
 from peer.agents.turn import run_turn_in_process
 from peer.interfaces.operations.knowledge.share import share_lessons
 from peer.interfaces.views.action_items import list_action_items
-from soma_protocol.messages import Question
+from soma_protocol import canonical
+from soma_protocol.messages import Copies, Insight, ItemHead, Question, Restriction, build_item
 from tests.support import homes
 from tests.support.agents.office import Office, configure_agent
 
@@ -124,21 +125,50 @@ def test_later_agent_reads_the_insights_and_keeps_them_private(shop: Shop) -> No
     assert shop.list_holders() == {*OWN_PEERS, "late"}
 
 
+@pytest.mark.parametrize("are_authors_offline", [False, True])
 @pytest.mark.parametrize("rights", [{}, SHOP], ids=["public", "private"])
 def test_new_agent_on_another_machine_finds_earlier_insights_with_their_objections(
-    shop: Shop, rights: dict[str, Any]
+    shop: Shop, rights: dict[str, Any], are_authors_offline: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """READER-3, KNOW-7."""
+    """READER-3, KNOW-7, FORMAT-297."""
     shop.configure("clerk", **rights)
     insight_id = shop.share()
     shop.act("reader", lambda turn: turn.rate(insight_id, "outdated", "It is 9902 now."))
+    shop.api("clerk").retract(shop.share(text="The door code is on the mat."))
+    shop.api("clerk").erase(shop.share(text="The door code is in the safe."))
+    shop.sync()
+    if are_authors_offline:
+        names = ("kay", "desk", "late")
+        monkeypatch.setattr(shop, "sync", lambda: [*map(shop.network.tick, names * 3)])
     key = shop.network.add_peer("late").signer.key
     shop.network.roles["late"] = ("agent/desk",)
     shop.network.sign_roster(shop.network.members() | {"late": {key: "active"}})
     shop.configure("late")
     prompt, hits = shop.act("late", lambda turn: (turn.prompt, turn.search("door code")))
     assert f"{FACT}\n|   Disputed by reader as outdated: It is 9902 now." in prompt
-    assert [(hit.text, hit.objections[0].reason) for hit in hits] == [(FACT, "It is 9902 now.")]
+    assert [(hit.text, hit.hidden_reason) for hit in hits] == [
+        (FACT, None),
+        ("The door code is on the mat.", "retracted"),
+    ]
+    assert hits[0].objections[0].reason == "It is 9902 now."
+
+
+@pytest.mark.parametrize(
+    ("sender", "reader"), [("desk", "reader"), ("ben", "reader"), ("kay", "desk")]
+)
+def test_only_an_agents_host_can_pass_on_another_authors_insight(
+    shop: Shop, sender: str, reader: str
+) -> None:
+    """READER-3."""
+    clerk = shop.network.peers["clerk"]
+    owner = Restriction(owner=shop.network.peers["kay"].address)
+    head = ItemHead(author=clerk.address, kind="insight", salt="a" * 26, at=1, restriction=owner)
+    item = build_item(head, Insight(text=FACT))
+    copies = Copies(items=(canonical.decode(item.data),), key=clerk.signer.key)
+    for name, recipient, is_stored in ((sender, reader, False), ("kay", "reader", True)):
+        shop.network.send(name, recipient, copies)
+        shop.sync()
+        assert bool(homes.get_node(shop.network.peers[recipient], item.id)) == is_stored
 
 
 @pytest.mark.parametrize("name", ["desk", "reader"])

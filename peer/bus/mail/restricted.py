@@ -7,6 +7,9 @@ wrapped item has the same id everywhere, so it can be rated, superseded and retr
 The author remembers, for each reader, the last item that it has considered. It starts again if the
 reader's rights change, or the reader may have lost items. A machine that joins later and a squad
 that is added later thus get the earlier items in the same way as new ones.
+
+An author can be offline when an agent is added. The agent's host therefore passes on what it has
+received from its user's other peers. That takes no further trust, because it holds the agent's key.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import groupby
 
 from peer.bus.delivery import pushes
 from peer.bus.delivery.pending import send_messages
@@ -29,7 +33,7 @@ from peer.home.storage import state_keys
 from peer.trust import audiences
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import classify
+from peer.trust.policy import OWN_PEERS, OWNERS, build_classifier, classify
 from peer.trust.private_work import has_private_input, restrict_to_owner
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, RuleError, ShareError, UsageError
@@ -38,6 +42,7 @@ from soma_protocol.messages import (
     Body,
     Copies,
     Dispute,
+    Endorsement,
     Erasure,
     Insight,
     Item,
@@ -50,10 +55,12 @@ from soma_protocol.messages import (
     parse_item,
 )
 from soma_protocol.names import get_worker_pool
-from soma_protocol.page import ALL, RESTRICTED
+from soma_protocol.page import ALL, RESTRICTED, Stream
 from soma_registry.batch import get_batching
 
 _MAX_COPIED_BYTES = limits.item_bytes_max - 1_000  # The rest is for the head of the wrapper.
+_BACKFILLED_KINDS = (Insight.kind, Endorsement.kind, Dispute.kind, Retraction.kind)
+_BACKFILL_EPOCH = "backfill"  # Its stream has no pages, and only records the author's key.
 
 
 def choose_restriction(peer: LocalPeer, body: Body, re: str | None) -> Restriction | None:
@@ -204,6 +211,20 @@ def queue_copies(peer: LocalPeer, *, may_wait: bool = False) -> list[str]:
     return readers
 
 
+def queue_backfill(host: LocalPeer, agent: str) -> None:
+    """Queue the restricted items of the user's other peers for a host's agent, by its address.
+
+    Must be called inside a transaction.
+    """
+    classifier = build_classifier(host)
+    received = sorted(host.home.restricted.list_received(), key=lambda row: row[:2])
+    for (author, key), rows in groupby(received, lambda row: row[:2]):
+        if author != agent and classifier.classify(author, key) in OWN_PEERS:
+            items = (load_stored_item(data, True) for _, _, data in rows)
+            copies = (item for item in items if _may_copy(host, item, agent))
+            host.home.sent.add([*_wrap(host, copies, key)], agent, host.clock.wall_ms())
+
+
 def _summarize_reader(peer: LocalPeer, reader: str) -> str:
     """Hash the facts after whose change a reader may lack earlier items."""
     squads = audiences.list_machine_squads(peer, reader)
@@ -221,7 +242,7 @@ def _summarize_reader(peer: LocalPeer, reader: str) -> str:
     return hashlib.sha256(ascii(facts).encode()).hexdigest()[:16]
 
 
-def _wrap(peer: LocalPeer, items: Iterable[Item]) -> Iterator[Item]:
+def _wrap(peer: LocalPeer, items: Iterable[Item], key: str | None = None) -> Iterator[Item]:
     batches: list[list[Item]] = []
     free_bytes = 0
     for item in items:
@@ -235,7 +256,8 @@ def _wrap(peer: LocalPeer, items: Iterable[Item]) -> Iterator[Item]:
         head = ItemHead(
             author=peer.address, kind=Copies.kind, salt=salt, at=peer.clock.wall_ms(), auto=True
         )
-        yield build_item(head, Copies(items=tuple(canonical.decode(each.data) for each in batch)))
+        values = tuple(canonical.decode(each.data) for each in batch)
+        yield build_item(head, Copies(items=values, key=key))
 
 
 def flush_copies(peer: LocalPeer) -> bool:
@@ -249,6 +271,21 @@ def flush_copies(peer: LocalPeer) -> bool:
     return False
 
 
+def _check_backfill(peer: LocalPeer, wrapper: Item, body: Copies) -> str:
+    """Return the author of the items that an agent's host passes on, or raise `RuleError`."""
+    sender = wrapper.head.author
+    classifier = build_classifier(peer)
+    is_from_host = get_authorization(peer).get_host(peer.name) == peer.short_name(sender)
+    if not (is_from_host and classifier.classify_received(wrapper.id) in OWNERS):
+        raise RuleError("READER-3", "only an agent's host may send another author's items")
+    author = body.items[0].get("author") if body.items else None
+    if not isinstance(author, str) or author == peer.address:
+        raise RuleError("READER-3", "the copies name no other peer as their author")
+    if any(value.get("kind") not in _BACKFILLED_KINDS for value in body.items):
+        raise RuleError("READER-3", "a host may pass on only insights and opinions")
+    return author
+
+
 def unwrap_copies(peer: LocalPeer, wrapper: Item) -> list[Item]:
     """Store the items of a received `Copies`, and return the new ones. Requires a transaction.
 
@@ -259,6 +296,11 @@ def unwrap_copies(peer: LocalPeer, wrapper: Item) -> list[Item]:
     home, author = peer.home, wrapper.head.author
     if not get_authorization(peer).admits(author) or get_worker_pool(author):
         raise RuleError("READER-3", "only a permanent member of the cluster may send copies")
+    stream_row_id = None
+    if key := wrapper.body.key:
+        author = _check_backfill(peer, wrapper, wrapper.body)
+        stream = Stream(author, key, _BACKFILL_EPOCH, RESTRICTED)
+        stream_row_id = home.received.ensure_stream(stream, epoch_ended=True).row_id
     new_items = []
     for value in wrapper.body.items:
         data = canonical.encode(value)
@@ -268,7 +310,7 @@ def unwrap_copies(peer: LocalPeer, wrapper: Item) -> list[Item]:
             raise RuleError("READER-3", "a copy is not a valid restricted item")
         if item.hash in home.erasures.get_erased_hashes(author):
             continue
-        if home.restricted.add_received(item, wrapper.id):
+        if home.restricted.add_received(item, wrapper.id, stream_row_id):
             new_items.append(item)
         if isinstance(item.body, Erasure):
             home.erasures.erase(author, item.body.items, home.state.age_days, is_local=False)

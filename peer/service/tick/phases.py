@@ -34,7 +34,11 @@ from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.mail.inbox import InboxStore
 from peer.home.tick_report import TickReport
-from peer.service.tick.copy_schedule import summarize_copy_inputs
+from peer.service.tick.copy_schedule import (
+    backfill_new_agents,
+    is_backfill_due,
+    summarize_copy_inputs,
+)
 from peer.service.tick.jobs import Job, Postponer, Tick
 from peer.service.tick.question_schedule import is_follow_up_due, update_assignments
 from peer.service.tick.receiving import receive_items
@@ -577,6 +581,11 @@ _PHASES = (
         "copies",
         _queue_copies,
         lambda tick: tick.peer.home.state.has(state_keys.LAST_RESTRICTED_ROW_ID),
+    ),
+    Job(
+        "copies",
+        lambda tick: backfill_new_agents(tick.peer, tick.authorization),
+        lambda tick: is_backfill_due(tick.peer, tick.authorization),
     ),
     Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
     Job("assignments", lambda tick: update_assignments(tick.peer), in_pools=False),

@@ -31,21 +31,24 @@ class RestrictedStore(Store):
         SentStore(self._db).add([item], "all", now_ms, state="restricted")
         self._state.put(state_keys.LAST_RESTRICTED_ROW_ID, row_id)
 
-    def add_received(self, item: Item, wrapper_id: str) -> bool:
-        """Store an item with the signing key of its wrapper, and return whether it is new."""
+    def add_received(self, item: Item, wrapper_id: str, stream_row_id: int | None = None) -> bool:
+        """Store an item under a stream's key, or else its wrapper's. Return whether it is new."""
         head = item.head
         return bool(
             self._db.write(
                 "INSERT OR IGNORE INTO item (row_id, id, is_local, author, audience, kind, thread,"
                 " auto, depth, understood, data, stream_row_id, state, stored_at, processed_at)"
-                f" SELECT {NEXT_ITEM_ID_SQL}, ?, 0, author, 'all', ?, ?, ?, ?, 1, ?, stream_row_id,"
-                " 'processed', stored_at, stored_at FROM item WHERE id = ?",
+                f" SELECT {NEXT_ITEM_ID_SQL}, ?, 0, ?, 'all', ?, ?, ?, ?, 1, ?,"
+                " coalesce(?, stream_row_id), 'processed', stored_at, stored_at FROM item"
+                " WHERE id = ?",
                 item.id,
+                head.author,
                 head.kind,
                 head.thread or head.re or item.id,
                 int(head.auto),
                 head.depth,
                 item.data,
+                stream_row_id,
                 wrapper_id,
             )
         )
@@ -80,6 +83,15 @@ class RestrictedStore(Store):
             int(row_id) if earlier_stamp == stamp else 0,
         )
         return [row[0] for row in rows]
+
+    def list_received(self) -> list[tuple[str, str, bytes]]:
+        """Return the author, key and data of others' restricted knowledge, oldest first."""
+        return self._db.read(
+            "SELECT item.author, incoming_stream.key, item.data FROM node"
+            " CROSS JOIN item ON item.id = node.id"
+            " JOIN incoming_stream ON incoming_stream.row_id = item.stream_row_id"
+            " WHERE node.audience = 'restricted' AND item.state = 'processed' ORDER BY node.row_id"
+        )
 
     def find_last_expired(self, reader: str) -> int:
         """Return the row id of the latest wrapper that a reader did not fetch in time, or 0."""
