@@ -174,18 +174,9 @@ def resolve_opinion_target(peer: LocalPeer, prefix: str) -> tuple[list[str], Sto
     return [ALL], get_publication_by_other_peer(peer, prefix)
 
 
-def is_private_reply(home: Home, node: KnowledgeNode) -> bool:
-    """Return whether an item is a direct answer that belongs to no published question."""
-    if node.kind != Answer.kind or not node.is_direct:
-        return False
-    head = node.item.head
-    parents = home.nodes.get_many([*filter(None, (head.re, head.thread))]).values()
-    return not any(parent.kind == Question.kind and parent.is_public for parent in parents)
-
-
 def refuse_private_reply(home: Home, node: KnowledgeNode | None) -> None:
     """Raise `UsageError` if an item that is to be treated as an insight is a private reply."""
-    if node and is_private_reply(home, node):
+    if node and home.nodes.is_private_reply(node):
         raise UsageError(
             f"{node.id[:8]} is a private reply, and no insight",
             "reply to it, or publish what you have learned from it",

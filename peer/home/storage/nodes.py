@@ -224,6 +224,14 @@ class NodeStore(Store):
             f"{build_round_robin_clause(condition)} ORDER BY row_id DESC", max_nodes
         )
 
+    def is_private_reply(self, node: KnowledgeNode) -> bool:
+        """Return whether an item is a direct answer that belongs to no published question."""
+        if node.kind != Answer.kind or not node.is_direct:
+            return False
+        head = node.item.head
+        parents = self.get_many([*filter(None, (head.re, head.thread))]).values()
+        return not any(parent.kind == Question.kind and parent.is_public for parent in parents)
+
     def has_topic(self, topic: str) -> bool:
         """Return whether any node has a topic."""
         condition = "row_id = (SELECT node_row_id FROM node_topic WHERE topic = ? LIMIT 1)"

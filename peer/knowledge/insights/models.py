@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.bus.mail.replies import is_private_reply
 from peer.home.caller import format_author
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel, Row, TypedRow, format_timestamp, one_line
@@ -96,7 +95,7 @@ def build_item_fields(
     body = node.item.body
     confidence = getattr(body, "confidence", None)
     bridges = _list_bridges(beliefs, node.id)
-    is_rated = node.kind in RATED_KINDS and not is_private_reply(beliefs.home, node)
+    is_rated = node.kind in RATED_KINDS and not beliefs.home.nodes.is_private_reply(node)
     return {
         "id": node.id,
         "sender": label_author(beliefs, node),

@@ -89,6 +89,24 @@ def expert(tmp_path: Path) -> Expert:
     return Expert(tmp_path)
 
 
+def test_turn_sees_only_the_objections_and_corrections_that_may_cross(expert: Expert) -> None:
+    """KNOW-7."""
+    insight_id = share(expert.lab, "The pump is red.")
+    expert.sync()
+    core = Peer.from_local(expert.lab.peers["core"])
+    core.share("It was painted CANARY.", topics=["local"], supersedes=[insight_id])
+    prompts: list[str] = []
+    expert.ask("The pump?")
+    expert.run(lambda turn: prompts.append(turn.prompt))
+    assert "red.\n|   Disputed by a teammate as wrong.\n" in prompts[0]
+    core.rate(insight_id, "outdated", reason="It has faded.")
+    core.share("It is pink.", supersedes=[insight_id])
+    expert.ask("And the pump now?")
+    expert.run(lambda turn: prompts.append(turn.prompt))
+    assert "red.\n|   Disputed by core as outdated: It has faded." in prompts[1].split("pink")[1]
+    assert "CANARY" not in "".join(prompts)
+
+
 def test_turn_sees_only_instructions_exported_insights_and_named_files(expert: Expert) -> None:
     """CAUSE-141."""
     files = {"AGENTS.md": "ALPHA", "prices.md": "BRAVO", "NOTES.md": "pump CANARY"}

@@ -44,5 +44,6 @@ def test_search_explains_ranks_and_names_the_reason_for_each_hidden_insight(tmp_
     for hit, row in zip(hits, rows, strict=True):
         assert hit["score"] == pytest.approx(hit["relevance"] * (2 + hit["reputation"]), abs=0.01)
         assert hit["id"] in row
+        assert ("Disputed by core as wrong: I paid 13." in row) == (hit["id"] == lie)
         assert all(f"{hit[name]:.2f}" in row for name in ("score", "relevance", "reputation"))
         assert ("hidden-reason" in row) == bool(hit["hidden_reason"])

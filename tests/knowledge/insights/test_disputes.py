@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer import Peer, Turn, UsageError
+from peer.agents.briefing.models import decode_briefing
 from peer.agents.definition.config import Connection
 from peer.agents.turn import run_turn_in_process
 from peer.coding.lessons.selection.selector import select_insights
@@ -206,6 +207,10 @@ def test_agents_own_insight_precedes_the_one_that_it_disputes(team: Team) -> Non
     assert team.act("clerk", list_texts)[1] == [CLAIM, own]
     team.act("reader", lambda turn: turn.rate(claim_id, "outdated"))
     assert team.act("clerk", list_texts) == [[own, CLAIM]] * 2
+    session = select_insights(team.network.peers["kay"], Situation(Scope(), prompt=QUESTION))
+    assert [entry.insight.text for entry in session.entries] == [own, CLAIM]
+    briefing = decode_briefing(team.act("clerk", lambda turn: turn.briefing.encode()))
+    assert briefing.insights[1].objections[0].verdict == "outdated"
 
 
 def test_teams_correction_of_a_linked_insight_takes_its_place() -> None:

@@ -60,6 +60,7 @@ def select_insights(peer: LocalPeer, situation: Situation) -> Selection:
         _add_opening(builder, finder.list_opening(), is_task=situation.is_task)
     if situation.prompt:
         close, loose = finder.match_words(situation.prompt)
+        close = _put_objectors_first(Disputes(peer, situation.readers), close)
         room = min(MATCH_BYTES, PROMPT_BYTES - builder.spent["prompt"])
         builder.add_titles(builder.add(close, "prompt", room), "prompt")
         builder.add(loose, "prompt", LOOSE_MATCH_BYTES - builder.spent["prompt"])
@@ -82,6 +83,15 @@ def record_shown(peer: LocalPeer, situation: Situation, selection: Selection) ->
         store.add(situation.conversation, keys, now_ms)
         for entry in (*selection.entries, *selection.omitted):
             store.charge(situation.conversation, entry.keys[0], entry.budget, entry.size)
+
+
+def _put_objectors_first(
+    disputes: Disputes, matches: Sequence[RelevantInsight]
+) -> list[RelevantInsight]:
+    """Order matches as every ranking is ordered. Each one already has its correction with it."""
+    by_id = {match.id: match for match in matches}
+    nodes = disputes.put_corrections_first([match.node for match in matches], lambda node: ())
+    return [by_id[node.id] for node in nodes]
 
 
 def _add_opening(
