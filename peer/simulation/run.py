@@ -32,6 +32,7 @@ from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import build_message_body, send_items
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
+from peer.home.storage import state_keys
 from peer.knowledge.gossip.selection import AWAITING_REPORT
 from peer.knowledge.questions.history import is_assigned_here
 from peer.knowledge.storage.gossip import GossipStore
@@ -51,6 +52,7 @@ from peer.simulation.layout import Layout, build_layout, name_bridge
 from peer.simulation.load import LoadMeter
 from peer.simulation.mailboxes import Delivery, plan_deliveries
 from peer.simulation.network import HomePool, Node, SimulatedClock, SimulatedCluster
+from peer.simulation.outlets import approve_outlets
 from peer.simulation.recorder import Recorder
 from peer.simulation.results import SimulatedFault, SimulatedTurn, SimulationResult
 from peer.simulation.rng import SeededRng
@@ -467,6 +469,8 @@ class _Simulation:
             services.poll_mailboxes(node.peer)  # The turn may have made room for waiting mails.
         if node.kind == "agent":
             self._work.observe(node.peer, services.take_reads() if services else None)
+            if approve_outlets(node.peer):
+                self._wake(node, DELIVERY_MS)
         self._wake(node, None)
 
     def _tick(self, node: Node) -> bool:
@@ -515,7 +519,7 @@ class _Simulation:
                 traceback="".join(tracebacks),
             )
         )
-        if any(
+        if agent.home.state.list_suffixes(state_keys.WATCHER) or any(
             cause["kind"] == "linked" or is_assigned_here(agent, cause["id"]) for cause in causes
         ):
             self._wake(node, DELIVERY_MS)  # Its tick sends the outcome to the asker.
