@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.connections.clients import send_approved_calls
 from peer.agents.connections.http import HttpTransport
 from peer.agents.definition import engine_keys as definition
 from peer.agents.definition.config import load_agent_config
@@ -245,3 +246,35 @@ def test_monitor_finds_missing_words_closed_ports_full_disks_and_invalid_lines()
         [disk] = script["read_checks"]()
     script.update(FULL_PERCENT=101, RECOVERED_PERCENT=0)
     assert (find_problem(disk), bool(find_problem(disk, was_failing=True))) == ("", True)
+
+
+@pytest.mark.costly
+def test_agency_uploads_the_coders_file_only_after_approval(laptop: Machine) -> None:
+    team = copy_team("agency", laptop.base)
+    servers = load_script("agency/servers")["turn"]
+    (team / "coder/für dich.html").write_text("<p>Bread")
+
+    def build_page(turn: Turn) -> None:
+        turn.reply(turn.messages[0], "Built.", attachments=["für dich.html"])
+
+    with serve_http(lambda _: build_response(status=201)) as (url, requests):
+        path = team / "servers/agent.toml"
+        site = url.replace("://", "://you:${SITE_PASSWORD}@")
+        path.write_text(re.sub(r"https://\S+\.org", site, path.read_text()))
+        add_team(laptop, team)
+        page = laptop("send", "coder", "Build it.", "--kind", "question").stdout.split()[0]
+        laptop("send", "servers", "Deploy it.", "--kind", "question", "--after", page)
+        assert take_turn(laptop, "coder", build_page) == ""
+        wait_until(lambda: take_turn(laptop, "servers", servers) == "")
+        [held] = list_approvals(laptop)
+        assert requests == []
+        laptop("approve", held["id"])
+        with laptop.open("servers") as agent:
+            send_approved_calls(agent, partial(HttpTransport, agent))
+        assert take_turn(laptop, "servers", servers) == ""
+        laptop("send", "servers", "Status?", "--kind", "question")
+        assert take_turn(laptop, "servers", servers) == ""
+    upload, check = requests
+    assert (upload.target, upload.body) == ("/site/f%C3%BCr%20dich.html", "<p>Bread")
+    assert (upload.method, check.method) == ("PUT", "PROPFIND")
+    assert "Deployed für dich.html." in read_mail(laptop, "servers")

@@ -24,6 +24,15 @@ def test_shipped_shop_reports_and_waits_for_the_approval_of_a_refund(tmp_path: P
     assert (len(result.omissions), set(shop.rglob("*"))) == (1, files)
 
 
+def test_shipped_agency_does_each_step_once_and_reports_once() -> None:
+    result = simulate(TEAMS / "agency/scenario.toml")
+    steps = [turn for turn in result.turns if turn.time_s < 3600 and turn.agent != "liar@partner"]
+    names = [turn.agent.removesuffix("@agency") for turn in steps]
+    assert names == ["lead", "researcher", "lead", "coder", "coder", "servers", "servers", "lead"]
+    assert steps[5].time_s - steps[2].time_s < 60  # No step waits for a scheduled tick.
+    assert [(call.method, call.outcome) for call in result.calls] == [("PUT", "done")]
+
+
 def test_script_of_a_team_can_answer_with_a_file() -> None:
     stripe = StandIn(f"{TEAMS}/shop/stand_ins.py:stripe")
     team = Team(str(TEAMS / "shop"), connections={"stripe": stripe})
@@ -90,6 +99,8 @@ def test_mailbox_of_a_team_needs_no_stand_in_and_no_password(tmp_path: Path) -> 
     [
         ("shop", "REFUND_DAYS = 30", "REFUND_DAYS = 90", ["failed"] * 3),
         ("shop", "int(euros[1]) * 100", "int(euros[1]) * 300", ["failed"] * 2),
+        ("agency", '"coder" if name in dead else name', "name", ["not checked"] * 3 + ["failed"]),
+        ("agency", 'turn.rate(insight_id, "wrong", ', "str.count(insight_id, ", ["failed"]),
         ("inbox", '"Please confirm" in message.text', "True", ["failed"] * 2),
         ("research", "I could not read {source}", "Nothing is new.", ["failed", "failed"]),
         ("servers", "turn.send(owner, ", "str.count(owner, ", ["failed", "not checked"]),
