@@ -1,6 +1,6 @@
 """A made-up web and scripted agents, for trials. The real team does not use them.
 
-Each script knows only what its turn is given, so a step works only if the one before has reached it.
+Each script knows only what its turn is given, so a step needs the answer of the one before.
 """
 
 from html import escape

@@ -138,7 +138,7 @@ def find_problem(check, was_failing):
         if isinstance(cause, TimeoutError):
             return f"no reply in {TIMEOUT_S} seconds"
         return getattr(cause, "strerror", None) or type(cause).__name__
-    except ValueError, OverflowError:
+    except (ValueError, OverflowError):
         return "this line of servers.txt is invalid; write https://HOST, HOST:PORT or disk FOLDER"
     return ""
 
