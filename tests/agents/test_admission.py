@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from peer.bus.mail.approvals import build_decision, decide_shown_approval
-from peer.trust.approvals.decisions import list_pending
+from peer.home.config.settings import build_settings
+from peer.interfaces.chat.sync import sync_notifications
 from tests.support.agency import SCRIPT, Agency, list_open
 from tests.support.agent_machines import ADD, Machine
+from tests.support.bots.chats import refuse_process
+from tests.support.bots.memory import MemoryPhone
+from tests.support.web_client import WebClient
 
 pytestmark = pytest.mark.costly
 
@@ -142,21 +146,53 @@ def test_revoking_an_own_machine_asks_for_no_coordinator(agency: Agency) -> None
     assert "coordinator" not in agency.laptop("member", "revoke", "server").stdout
 
 
-def test_chat_shows_and_approves_a_new_agent(agency: Agency) -> None:
+def test_chat_and_dashboard_approve_new_agents(
+    agency: Agency, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """HOSTED-18."""
-    agency.server.add_agent("books", "--role", "Keeps the books")
-    agency.sync(1)
+    monkeypatch.setattr("peer.engines.environment.start_user_process", refuse_process)
+    phone = MemoryPhone().install(monkeypatch)
     with agency.mini.open("mini") as reader:
-        [approval] = list_pending(reader)
-        assert approval.notes == ("its role: Keeps the books", "it has no sandbox")
-        decide_shown_approval(
-            reader, "server", build_decision(approval, approve=True), lambda: None
-        )
+        reader.settings = build_settings(phone.write_settings(agency.mini.base))
+        sync_notifications(reader)
+        agency.server.add_agent("books", "--role", "Keeps the books")
+        agency.sync(1)
+        sync_notifications(reader)
+        [message] = [each for each in phone.messages if "has added the agent books" in each.text]
+        assert "Keeps the books" in message.text
+        phone.press(message, "Approve")
+        sync_notifications(reader)
+    id = agency.server.add_agent("desk")["approval"]
+    web = WebClient(agency.server, "server").log_in()
+    assert "server has added the agent desk" in web.get("/")
+    web.post(f"/approvals/{id}/approve")
     agency.mini("tick")
     agency.server("tick")
     agency.laptop("tick", env={"GEMINI_CLI": "1"})  # An agent's command signs nothing.
-    assert agency.laptop("network", "show", "--json").json["waiting"]
+    assert len(agency.laptop("network", "show", "--json").json["waiting"]) == 2
+    assert list_members(agency) == {"books", "desk"}
+
+
+def test_killed_commands_are_finished_by_the_next_ticks(agency: Agency) -> None:
+    """HOSTED-18."""
+
+    def kill(step: str, machine: Machine, *command: str) -> None:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(step, Mock(side_effect=KeyboardInterrupt))
+            assert machine.run([*command]).exit_code != 0
+
+    add = (*ADD, "books", "books", "--run", "cat", "--yes")
+    kill("peer.interfaces.installation.agents._start_agent", agency.server, *add)
+    agency.sync()
+    [approval] = list_open(agency.mini)
+    agency.mini("approve", approval["id"])
+    kill("peer.agents.admission.store_decision", agency.server, "tick")
+    kill("peer.bus.mail.approvals.share_rules", agency.server, "tick")
+    agency.server("tick")
+    kill("peer.agents.admitter.admit_peer", agency.laptop, "tick")
     assert list_members(agency) == {"books"}
+    agency.sync()
+    assert [read_inbox(machine) for machine in agency.machines] == [[], [], []]
 
 
 def test_several_names_share_one_roster_or_none_is_admitted(agency: Agency) -> None:
