@@ -23,7 +23,7 @@ from peer.bus.mail.exports import list_linked_clusters, may_quote_mail, name_rea
 from peer.bus.mail.knowledge_bodies import add_local_topic
 from peer.bus.mail.restricted import name_insight_readers
 from peer.bus.mail.send import Sent
-from peer.home.agent_facts import exports_insights
+from peer.home.agent_facts import exports_insights, load_turn_origin
 from peer.home.caller import get_turn_path
 from peer.home.text import format_insight_time, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
@@ -44,9 +44,8 @@ from soma_protocol.relay import LOCAL_TOPIC
 PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
 _TEAM_ADVICE = (
-    "The recipient sees only this message. to: a name, a squad, or `all` for the best expert."
-    " The kind offer is a question that the first of a squad or all may claim. after: ids of"
-    " your questions whose answers it waits for and gets."
+    "The recipient sees only this. to: a name, a squad, or `all` for the best expert. The first of"
+    " a group may claim an offer. after: ids of your questions whose answers it waits for and gets."
 )
 _OLD_FILES = "It has the files as they were then. To send a newer version, change the text."
 
@@ -181,8 +180,8 @@ def share_insight(
 ) -> Iterator[str]:
     """Publish one verified fact or lesson for others. Never give a customer's details.
 
-    topics: words, separated by spaces. confidence: 0 to 1. supersedes: if a fact has changed or you
-    erred, the ids of your own insights that this replaces; `recall` finds them.
+    topics: words, separated by spaces. confidence: 0 to 1. supersedes: the ids of your outdated or
+    wrong insights; `recall` finds them.
     """
     words = topics.lower().replace(",", " ").split()
     chosen = add_local_topic(words) if team_only else words
@@ -208,6 +207,9 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
             written += "".join(f", corrected by {id[:ID_CHARS]}" for id in hit.corrected_by)
             yield f"{part}{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {written}:"
         yield quote_untrusted(append_objections(one_line(hit.text, _MAX_HIT_CHARS), hit.objections))
+    has_insights = any(hit.kind == "insight" and hit.sender != peer.local.name for hit in hits)
+    if has_insights and not load_turn_origin(peer.home).is_outsiders:
+        yield "If you confirm or refute another's insight, rate it with the tool rate_insight."
     if is_searched_above(peer.local):
         yield "Distant clusters were not searched. A question to `all` searches them."
 
