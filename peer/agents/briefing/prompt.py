@@ -504,7 +504,9 @@ def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
             yield cause.text
     if not _is_continued(briefing):
         yield from _format_standing_work(peer, briefing)
-    yield from map(_format_message, briefing.messages)
+    updated = {(each.sender, each.re) for each in briefing.messages if each.kind == "alert"}
+    for message in briefing.messages:
+        yield _format_message(message, is_updated=(message.sender, message.id) in updated)
 
 
 def _list_calls(connection: Connection) -> list[str]:
@@ -576,7 +578,7 @@ def _format_call_result(call: TurnCall, text: str, paths: Sequence[str]) -> str:
     return "\n".join([*lines, *(call.notices or ())])
 
 
-def _format_message(message: TurnMessage) -> str:
+def _format_message(message: TurnMessage, *, is_updated: bool = False) -> str:
     if message.call:
         return _format_call_result(message.call, message.text, message.attachments)
     lines = [""]
@@ -596,7 +598,9 @@ def _format_message(message: TurnMessage) -> str:
     lines.append(heading)
     if message.to == ALL and message.kind == "question":
         lines.insert(-1, f"If you do not know, answer only {UNKNOWN}; the next teammate is asked.")
-    if message.to == ALL and message.kind == "alert":
+    if is_updated and message.kind == "alert":
+        lines.insert(-1, "This alert is out of date. Its sender's reply to it follows.")
+    elif message.to == ALL and message.kind == "alert":
         lines.insert(-1, "Every agent gets this alert. Act only if it concerns your role.")
     is_request = message.authority in ("owner", "teammate")
     lines.append(quote_request(message.text) if is_request else quote_untrusted(message.text))

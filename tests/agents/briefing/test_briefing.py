@@ -37,6 +37,13 @@ def test_briefing_has_the_team_its_work_and_new_insights(make_team) -> None:
         "open_requests": [],
         "similar_requests": [],
         "omitted_requests": 0,
+        "kind": "agent",
+        "machine": "core",
+        "is_local": True,
+        "is_lead": False,
+        "reason": "",
+        "alerts": [],
+        "omitted_alerts": 0,
     }
     assert [len(entry.insights) for entry in (first, second, third)] == [1, 0, 1]
     assert decode_briefing(third.encode()).messages[0].text == third.messages[0].text

@@ -233,4 +233,4 @@ def test_only_agent_of_a_linked_cluster_is_asked_to_share_if_it_exports(is_expor
     team.sync()
     team.brief("ada")
     assert ("share_insight" in team.prompt) == is_exported
-    assert "rate_insight" in team.prompt
+    assert "rate_insight" not in team.prompt, "it has no insight to rate"

@@ -70,7 +70,8 @@ def test_briefing_tool_command_and_dashboard_agree_on_a_troubled_team(five: Five
     texts += [five.laptop("member", "list").stdout, client.get("/network"), client.get("/")]
     for text in texts:
         assert [word in text for word in (ALERT, "prices", "lead")] == [True] * 3
-    assert not any("It is cold" in text for text in texts[:-1]), "the last has the latest messages"
+    assert not any("It is cold" in text for text in texts[1:-1]), "the others have messages too"
+    assert texts[0].count("It is cold") == texts[0].count("This alert is out of date") == 1
     members = {row["name"]: row for row in five.laptop("member", "list", "--json").json}
     assert {name: members[name]["activity"] for name in team} == {
         name: row.state for name, row in team.items()
