@@ -477,8 +477,8 @@ class Turn[PeerT]:
                     text=hit.text,
                     is_part=hit.truncated,
                     hidden_reason=hit.hidden_reason,
-                    objections=list(hit.objections) or None,
-                    corrected_by=[row.id for row in hit.replaced_by] or None,
+                    objections=list(hit.objections) or (),
+                    corrected_by=[row.id for row in hit.replaced_by] or (),
                     score=score,
                 )
             )
@@ -643,7 +643,7 @@ class RestrictedTurn(Turn[Any]):
                 age_s=row.age_s,
                 text=row.text,
                 is_part=False,
-                objections=row.objections or None,
+                objections=row.objections,
             )
             for row in self.briefing.insights
         ]

@@ -168,7 +168,7 @@ class TypedRow(dict[str, Any]):
 
     It is a real dictionary, so indexing, `in`, `dict` and `json.dumps` work. The attribute `sender`
     is the key `from`, as in `JsonModel`. A field with a default is optional: unless it is given a
-    value other than None, its key is absent and its attribute has the default.
+    value other than None or `()`, its key is absent and its attribute has the default.
     """
 
     _optional_names: ClassVar[frozenset[str]] = frozenset()
@@ -183,7 +183,7 @@ class TypedRow(dict[str, Any]):
     def __init__(self, items: Iterable[tuple[str, Any]] = (), /, **fields: Any) -> None:
         super().__init__(items)
         for name, value in fields.items():
-            if value is not None or name not in self._optional_names:
+            if value not in (None, ()) or name not in self._optional_names:
                 self[_to_key(name)] = value
 
     @classmethod

@@ -74,8 +74,8 @@ def build_row(
         at_ms=node.at,
         age_s=node.compute_age_s(peer.clock.wall_ms()),
         score=score,
-        objections=objections or None,
-        corrects=list(body.supersedes) or None,
+        objections=objections or (),
+        corrects=list(body.supersedes) or (),
     )
 
 

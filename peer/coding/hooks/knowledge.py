@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from peer.home.agent_facts import is_agent_home
 from peer.home.text import one_line
@@ -93,7 +93,7 @@ def _list_searchable_tasks(peer: LocalPeer) -> list[Task]:
     from peer.coding.tasks.policy.provenance import may_show_task
     from peer.coding.tasks.storage.store import TaskStore
 
-    states = ("done", "review", "failed")
+    states: Final = ("done", "review", "failed")
     if is_agent_home(peer.home):
         from peer.coding.tasks.turns.control import list_recallable_tasks
 

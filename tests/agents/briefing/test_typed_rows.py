@@ -80,10 +80,15 @@ def test_every_row_of_a_turn_has_attributes_and_keys_also_after_decoding(make_te
 
 
 def test_optional_field_is_absent_as_a_key_and_has_its_default_as_an_attribute() -> None:
-    insight = TurnInsight(id="a", sender="ada", text="Copper conducts.", age_s=0, score=None)
-    assert insight == {"id": "a", "from": "ada", "text": "Copper conducts.", "age_s": 0}
+    insight = TurnInsight(
+        id="a", sender="ada", text="Copper conducts.", at_ms=1, age_s=0, score=None
+    )
+    assert insight == {"id": "a", "from": "ada", "text": "Copper conducts.", "at_ms": 1, "age_s": 0}
     assert "score" not in insight
     assert insight.score is None
-    assert TurnInsight(id="a", sender="ada@plant", text="", age_s=0, score=0.0)["score"] == 0.0
+    assert (
+        TurnInsight(id="a", sender="ada@plant", text="", at_ms=1, age_s=0, score=0.0)["score"]
+        == 0.0
+    )
     assert copy.deepcopy(insight).sender == "ada"
     assert not hasattr(insight, "author")

@@ -10,10 +10,14 @@ from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.lifecycle.topics import derive_task_topics
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission.commands import submit_command
+from peer.home.caller import UNREGISTERED, Caller
 from peer.knowledge.insights.trust import filter_trustworthy
+from peer.trust.governance.muting import set_muted
 from soma_protocol import wire
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement
+from soma_protocol.records import replace
+from tests.support.agents.office import Office
 from tests.support.homes import tasks as homes
 from tests.support.insights import share_with_squad
 from tests.support.network import Network
@@ -144,6 +148,33 @@ def test_repeated_empty_and_private_lessons_are_not_published() -> None:
     assert [lesson["text"] for lesson in list_lessons(core)] == [LESSON]
     [hit] = recall(core, "hush")
     assert (hit.kind, hit.private, hit.text.splitlines()[-1]) == ("result", True, "Learned: Hush")
+
+
+@pytest.mark.costly
+def test_owners_agent_finds_the_lesson_of_a_task_on_another_machine() -> None:
+    """READER-2."""
+    office = Office()
+    desk = office.network.peers["desk"]
+    submit.add_task(desk, "Repair the valve.")
+    finish_tasks(desk)
+    office.network.run_rounds(3, hours=0)
+    office.serve()
+    assert [hit.text for hit in recall(office.caller, "damp")] == [LESSON]
+    assert not recall(office.network.peers["ben"], "damp")
+
+
+def test_model_finds_no_result_or_lesson_of_a_muted_workers_task() -> None:
+    """SESS-7."""
+    network = make_squad_network("core", "scout")
+    core = network.peers["core"]
+    dispatch_task(network, "Repair the valve.", on="scout", squad="dev")
+    finish_tasks(network.peers["scout"])
+    network.run_rounds(4, hours=0)
+    session = replace(core, caller=Caller(UNREGISTERED, program="claude"))
+    assert recall(session, "damp", kinds=["result"])
+    set_muted(core.home, core.full_address("scout"))
+    assert recall(core, "damp", kinds=["result"])
+    assert not recall(session, "damp")
 
 
 def test_lesson_is_published_although_announcements_are_off() -> None:
