@@ -33,7 +33,7 @@ from peer.home.storage import state_keys
 from peer.trust import audiences
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWN_PEERS, OWNERS, build_classifier, classify
+from peer.trust.policy import Action, build_classifier, classify
 from peer.trust.private_work import has_private_input, restrict_to_owner
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, RuleError, ShareError, UsageError
@@ -219,7 +219,8 @@ def queue_backfill(host: LocalPeer, agent: str) -> None:
     classifier = build_classifier(host)
     received = sorted(host.home.restricted.list_received(), key=lambda row: row[:2])
     for (author, key), rows in groupby(received, lambda row: row[:2]):
-        if author != agent and classifier.classify(author, key) in OWN_PEERS:
+        is_own = classifier.has_same_user(author) and classifier.is_valid_signer(author, key)
+        if is_own and author != agent:
             items = (load_stored_item(data, True) for _, _, data in rows)
             copies = (item for item in items if _may_copy(host, item, agent))
             host.home.sent.add([*_wrap(host, copies, key)], agent, host.clock.wall_ms())
@@ -276,7 +277,7 @@ def _check_backfill(peer: LocalPeer, wrapper: Item, body: Copies) -> str:
     sender = wrapper.head.author
     classifier = build_classifier(peer)
     is_from_host = get_authorization(peer).get_host(peer.name) == peer.short_name(sender)
-    if not (is_from_host and classifier.classify_received(wrapper.id) in OWNERS):
+    if not (is_from_host and classifier.allows(Action.DECLARE_RULE, sender, item_id=wrapper.id)):
         raise RuleError("READER-3", "only an agent's host may send another author's items")
     author = body.items[0].get("author") if body.items else None
     if not isinstance(author, str) or author == peer.address:
