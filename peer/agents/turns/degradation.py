@@ -16,6 +16,14 @@ _FAILURES_IN_A_ROW = 3
 _SCANNED_TURNS = 20
 
 
+def record_engine(agent: LocalPeer, *, is_fallback: bool) -> None:
+    """Record whether the engine that has just completed a turn was a fallback."""
+    if is_fallback or agent.home.state.has(state_keys.FAILOVER_AT):
+        with agent.home.transaction(durable=False):
+            now_ms = agent.clock.wall_ms()
+            agent.home.state.put(state_keys.FAILOVER_AT, now_ms if is_fallback else None)
+
+
 def update_warning(agent: LocalPeer) -> None:
     """Raise or resolve the warning. Requires a transaction."""
     state = agent.home.state
@@ -27,6 +35,7 @@ def update_warning(agent: LocalPeer) -> None:
         text = f"{RESOLVED_TEXT}: {agent.name} has had no further trouble"
         if publish_alert(agent, text, "info", alert_id):
             state.delete(state_keys.DEGRADATION_ALERT)
+            state.delete(state_keys.FAILOVER_AT)
 
 
 def _find_symptom(agent: LocalPeer) -> str:

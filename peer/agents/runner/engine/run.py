@@ -39,6 +39,7 @@ from peer.agents.runner.protection import (
     protect_write_folder,
     restore_directory,
 )
+from peer.agents.turns.degradation import record_engine
 from peer.agents.turns.store import REJECTED, TurnResult
 from peer.agents.workspace.reader import Workspace
 from peer.engines.interface.engine import Engine, EngineEvent
@@ -218,6 +219,9 @@ class _EngineChain:
         failures = []
         for result in self._try_engines():
             if not (result.is_unavailable or result in self._non_answers):
+                # An answer for a linked cluster passes over some engines that work.
+                if not (result.error or self._turn.is_restricted):
+                    record_engine(self._turn.peer, is_fallback=bool(failures))
                 return result
             self._turn.write_log(f"--- {result.error}")
             failures.append(result)

@@ -31,6 +31,7 @@ from peer.engines.interface.transcript import TranscriptEntry
 from peer.engines.sandbox.launch import Launch
 from peer.engines.sandbox.probe import SandboxProblem
 from peer.home.config.settings import build_settings
+from peer.interfaces.views.action_items import list_action_items
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Question
@@ -138,6 +139,25 @@ def test_next_engine_takes_over_and_the_first_is_then_skipped(rig: Rig, kind: st
     )
     assert rig.ask().outcome == "done"
     assert rig.started == ["first", "second", "second"]
+
+
+@pytest.mark.costly
+def test_failover_raises_a_warning_until_the_first_engine_works_again(rig: Rig) -> None:
+    """ASSIGN-9."""
+
+    def list_warnings() -> list[str]:
+        rig.team.network.tick("clerk")
+        rig.team.network.tick(OWNER)
+        items = list_action_items(rig.team[OWNER], offline=True)
+        return [item.text.partition(": ")[2] for item in items if "degraded" in item.text]
+
+    rig.events["first"] = [OUTAGE]
+    rig.ask()
+    assert list_warnings() == ["clerk is degraded: it has had to use a fallback engine"]
+    rig.events["first"] = [ANSWER]
+    rig.team.clock.advance(HOUR_MS)
+    rig.ask()
+    assert list_warnings() == []
 
 
 @pytest.mark.costly
