@@ -6,8 +6,10 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from heapq import merge
 
-from peer.agents.memory.search import search_memory
+from peer.agents.memory.search import may_search_past, search_memory
+from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.store import TurnStore
+from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord, open_semantic_search
@@ -47,6 +49,9 @@ def search_knowledge(
 
     def search_records(text: str, wanted: RecordFilter, limit: int) -> Iterator[PrivateRecord]:
         memories = search_memory(peer, text, wanted, limit, hybrid=hybrid)
+        # An agent's tasks are a part of its past, and a confined turn may recall none of them.
+        if is_agent_home(home) and (not may_search_past(peer) or load_callers_sight(peer)):
+            return iter(memories)
         added = (hooks.search_records(peer, query.words) for hooks in list_hooks(KnowledgeHooks))
         return merge(memories, *added, key=lambda record: -len(record.words))
 

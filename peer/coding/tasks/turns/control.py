@@ -10,10 +10,8 @@ Each change is safe to repeat, so none needs the journal.
 from __future__ import annotations
 
 from peer.agents.journal.replay import find_calling_turn
-from peer.agents.memory.search import may_search_past
 from peer.agents.peers import open_host
 from peer.agents.turns.requests import check_may_end
-from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.store import TurnStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
@@ -44,9 +42,8 @@ def get_task(agent: LocalPeer, id: str) -> TaskSummary:
 
 
 def list_recallable_tasks(agent: LocalPeer) -> list[Task]:
-    """Return the tasks that are a part of an agent's past. A confined turn recalls none."""
-    has_tasks = agent.home[TurnStore].has_history("task")
-    if not (has_tasks and may_search_past(agent)) or load_callers_sight(agent):
+    """Return those of an agent's tasks that it may read."""
+    if not agent.home[TurnStore].has_history("task"):
         return []
     with open_host(agent) as host:
         return [task for task in _list_own(agent, host) if may_read_task(agent, host, task)]
